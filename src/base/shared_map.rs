@@ -1,5 +1,9 @@
 //! A sorted map whose clones share memory. Every change of the metadata makes a new image while shards still read the
 //! old one, so a plain map would be copied whole for each new topic or ACL.
+//!
+//! Sorted chunks suit the metadata, because most ACL maps are tiny, and range searches allocate nothing. `imbl` 7
+//! authorizes in under half the time with 100,000 ACLs, but takes a quarter longer with 100. It takes 2.6 times as long
+//! to look up a lone quota, and needs 1,190 bytes per ACL instead of 330.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;

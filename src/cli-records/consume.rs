@@ -16,6 +16,7 @@ use self::format::{RecordFormat, parse_format};
 use self::group::read_in_group;
 use self::pattern::{ReadError, TopicWatch, Watched};
 use self::printing::Printing;
+use ringmain_base::compact::SortCompact;
 use ringmain_client::consumer::{Consumer, ConsumerOptions, PartitionRange};
 use ringmain_client::topics::all_of;
 use ringmain_client::{ClientError, Cluster, TopicInfo};
@@ -161,7 +162,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     })?;
     if watch.is_none() && args.follows() && wanted.is_none() {
         let mut named = topics.clone();
-        named.sort_by(|a, b| a.name.cmp(&b.name));
+        named.sort_compact_by(|a, b| a.name.cmp(&b.name));
         watch = Some(TopicWatch::start(
             &args,
             Watched::Named(named.clone()),

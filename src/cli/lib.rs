@@ -36,7 +36,8 @@ use std::sync::OnceLock;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use ringmain_cli_records::{consume, log, produce};
+use ringmain_cli_logs::log;
+use ringmain_cli_records::{consume, produce};
 use ringmain_command::{Failure, bad_command_line, interrupt, print_notice};
 
 /// A Kafka-compatible, thread-per-core broker for Linux.

@@ -7,11 +7,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::cluster::admin::locate;
 use super::cluster::find_admin;
 use ringmain_base::text::{counted, printable};
 use ringmain_base::units::show_bytes;
-use ringmain_client::Cluster;
 use ringmain_cluster::controller::validate_topic_name;
 use ringmain_command::output::{Consent, print_json, print_lines, print_result};
 use ringmain_command::{AdminClient, Column, ConnectArgs, Failure, Listing};
@@ -162,14 +160,12 @@ fn fetch_status(
 
 /// For `topic describe`.
 pub(super) fn of_topic(
-    cluster: &mut Cluster,
-    admin: Option<&str>,
+    admin: Option<&AdminClient>,
     connect: &ConnectArgs,
     topic: &str,
 ) -> Result<TierStatus, String> {
-    let found = locate(admin, connect, cluster).ok().flatten();
-    let (admin, _) = found.ok_or("they need --admin HOST:PORT of a Ringmain broker")?;
-    fetch_status(&admin, Some(topic), connect)
+    let admin = admin.ok_or("they need --admin HOST:PORT of a Ringmain broker")?;
+    fetch_status(admin, Some(topic), connect)
 }
 
 fn status(args: &StatusArgs) -> Result<(), Failure> {

@@ -5,6 +5,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::cluster::TopicCores;
+use super::cluster::admin::locate;
 use super::config::ineffective_settings::warn_of_topic_settings;
 use super::config::placement::warn_of_topic;
 use ringmain_base::TopicId;
@@ -21,7 +22,7 @@ use ringmain_command::options::{ConnectArgs, distinct, parse_topic_setting};
 use ringmain_command::output::{print_json, print_line, print_lines};
 use ringmain_command::topic_selection::PatternArgs;
 use ringmain_command::when::ranges;
-use ringmain_command::{Column, Failure, Listing};
+use ringmain_command::{AdminClient, Column, Failure, Listing};
 use ringmain_config::pools::TOPIC_POOL;
 use ringmain_config::tier::ENABLE;
 
@@ -223,9 +224,9 @@ fn create(args: &CreateArgs) -> Result<(), Failure> {
 fn describe(args: &DescribeArgs) -> Result<(), Failure> {
     let selection = args.patterns.name_or_patterns(&args.topic)?;
     let mut cluster = args.connect.connect()?;
-    let mut objects = Vec::new();
+    let (mut objects, mut admin) = (Vec::new(), AdminLookup(None));
     for (index, topic) in selection.require(&mut cluster)?.iter().enumerate() {
-        match description(args, &mut cluster, topic)? {
+        match description(args, &mut cluster, &mut admin, topic)? {
             Description::Json(object) => objects.push(object),
             Description::Text(text) if index == 0 => print_lines(&text)?,
             Description::Text(text) => print_lines(&format!("\n{text}"))?,
@@ -238,6 +239,30 @@ fn describe(args: &DescribeArgs) -> Result<(), Failure> {
     }
 }
 
+/// The admin server, or why there is none. It is looked for once, when the first topic needs it.
+struct AdminLookup(Option<Result<AdminClient, String>>);
+
+impl AdminLookup {
+    fn get(
+        &mut self,
+        args: &DescribeArgs,
+        cluster: &mut Cluster,
+    ) -> Result<&Result<AdminClient, String>, Failure> {
+        let found = match self.0.take() {
+            Some(found) => found,
+            None => match locate(args.admin.as_deref(), &args.connect, cluster) {
+                Ok(Some((admin, _))) => Ok(admin),
+                Ok(None) => {
+                    Err("no admin HTTP server was found; give --admin HOST:PORT".to_owned())
+                }
+                Err(Failure::Message { message, .. }) => Err(message),
+                Err(failure) => return Err(failure),
+            },
+        };
+        Ok(self.0.insert(found))
+    }
+}
+
 enum Description {
     Json(Value),
     Text(String),
@@ -246,18 +271,22 @@ enum Description {
 fn description(
     args: &DescribeArgs,
     cluster: &mut Cluster,
+    admin: &mut AdminLookup,
     topic: &TopicInfo,
 ) -> Result<Description, Failure> {
     let partitions = describe_partitions(cluster, topic)?;
     let mut configs = cluster.home().topic_configs(&topic.name, None)?;
     // Other broker implementations, and earlier releases, do not report their cores.
     let cores = match args.admin.is_some() || configs.iter().any(|it| it.name == TOPIC_POOL) {
-        true => TopicCores::query(cluster, args.admin.as_deref(), &args.connect, &topic.name)?,
+        true => TopicCores::query(admin.get(args, cluster)?, &args.connect, &topic.name),
         false => TopicCores::default(),
     };
     let is_tiered = |it: &DescribedConfig| it.name == ENABLE && it.value.as_deref() == Some("true");
-    let tier = (configs.iter().any(is_tiered))
-        .then(|| super::tier::of_topic(cluster, args.admin.as_deref(), &args.connect, &topic.name));
+    let mut tier = None;
+    if configs.iter().any(is_tiered) {
+        let admin = admin.get(args, cluster)?.as_ref().ok();
+        tier = Some(super::tier::of_topic(admin, &args.connect, &topic.name));
+    }
     configs.retain(|config| args.all || config.source == ConfigSource::Topic);
     if args.json {
         let mut object = json!(Summary::new(topic));

@@ -145,10 +145,9 @@ fn list(only: Option<&str>, args: &CommonArgs) -> Result<(), Failure> {
     let users = args
         .connect
         .connect()?
-        .with_retries(|it| it.home().users(None))?;
+        .with_retries(|it| it.home().users(only))?;
     let rows: Vec<UserRow<'_>> = users
         .iter()
-        .filter(|(name, _)| only.is_none_or(|it| it == *name))
         .map(|(name, it)| UserRow::new(name, it))
         .collect();
     if args.json {

@@ -76,14 +76,15 @@ impl<'a> Survey<'a> {
         self.is_throttled
     }
 
-    /// Sends each node its request, and only then reads the responses.
+    /// Sends each node its request, and only then reads the responses. Both lists are in the order of the nodes' ids.
+    /// They are not maps, because each kind of map adds much to the build time.
     fn query_nodes<T>(
         &mut self,
         api: ApiKey,
         version: i16,
-        requests: BTreeMap<i32, impl Encodable>,
+        requests: Vec<(i32, impl Encodable)>,
         read: impl Fn(&Bytes) -> Result<T, WireError>,
-    ) -> BTreeMap<i32, Found<T>> {
+    ) -> Vec<(i32, Found<T>)> {
         let mut sent = Vec::new();
         for (node, request) in requests {
             let in_flight_request = self.addresses.get(&node).and_then(|address| {
@@ -96,7 +97,7 @@ impl<'a> Survey<'a> {
             });
             sent.push((node, in_flight_request));
         }
-        let mut responses = BTreeMap::new();
+        let mut responses = Vec::new();
         for (node, in_flight_request) in sent {
             let response = in_flight_request.and_then(|(address, in_flight_request)| {
                 let client = self.cluster.broker(&address).ok()?;
@@ -107,8 +108,13 @@ impl<'a> Survey<'a> {
             if response.is_none() {
                 self.addresses.remove(&node);
             }
-            responses.insert(node, response.ok_or(Gap::Node(node)));
+            responses.push((node, response.ok_or(Gap::Node(node))));
         }
         responses
     }
+}
+
+fn response_of<T>(responses: &mut [(i32, T)], node: i32) -> Option<&mut T> {
+    let index = responses.binary_search_by_key(&node, |it| it.0).ok()?;
+    Some(&mut responses[index].1)
 }

@@ -115,7 +115,8 @@ pub struct Mirror {
     pub seals: BTreeMap<PartitionIndex, Seal>,
 }
 
-/// The partitions that may skip records that they have missed.
+/// The partitions that may skip records that they have missed. A first copy is recorded here because it must outlive
+/// restarts and elections, and timestamps cannot tell it from an idle mirror.
 ///
 /// It is stored as one list: the indexes of `once`, -1 if `first_copy` is known, and `-2 - index` for each partition in
 /// `first_copy`. Release 0.2.0 rejects a new field, but preserves and ignores negative numbers.

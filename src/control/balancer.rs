@@ -6,6 +6,9 @@
 //! while, whatever its cost.
 //!
 //! Under a light load, [`packing`] then runs the partitions of several cores on one.
+//!
+//! With pools or pins, all topics are walked when a partition needs another core, and the warnings are checked when
+//! topics or replicas change. A change of leader or ISR causes neither.
 
 mod moving;
 mod packing;
@@ -27,7 +30,7 @@ use ringmain_cluster::{MetadataImage, TopicImage};
 use ringmain_config::{BrokerConfig, format_cores};
 use ringmain_engine::shard::coordinators::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ringmain_engine::shard::messages::{Cost, PartitionKey, ShardCosts};
-use ringmain_engine::shard::{ShardsHandle, broker_config};
+use ringmain_engine::shard::{EffectiveConfig, ShardsHandle};
 use ringmain_observability::ShardActivity;
 use ringmain_placement::balance::{CoreLoad, Displaced, Placed, even_out, place};
 use ringmain_placement::log_dirs::assignment::Assignment;
@@ -107,6 +110,7 @@ impl Balancer {
             changed.await;
         }
         let mut config = Arc::clone(&self.config);
+        let effective = EffectiveConfig::new(Arc::clone(&self.config));
         let mut memory = BalancerState::default();
         let mut looked_at = Instant::now();
         let mut retry_pause = RETRY_PAUSE_MIN;
@@ -115,9 +119,7 @@ impl Balancer {
         loop {
             let changed = self.state.changed();
             let image = self.state.image();
-            if let Ok(in_force) = broker_config(&image, &self.config) {
-                config = Arc::new(in_force);
-            }
+            config = effective.at(&image).unwrap_or(config);
             let inputs = self.inputs(&image, &config);
             let topics = settled
                 .take()

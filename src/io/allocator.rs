@@ -1,4 +1,6 @@
 //! How long the allocator keeps freed memory.
+//!
+//! The allocator is mimalloc, because glibc grows a thread's heap with an `mprotect` for each page.
 #![allow(unsafe_code)]
 
 use std::ffi::c_long;

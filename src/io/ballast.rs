@@ -7,6 +7,9 @@
 //! | startup space | by a startup on a full disk, and in steps by a deletion that finds no space |
 //!
 //! The file grows back when there is space. Functions that return an I/O result are blocking.
+//!
+//! Only allocated blocks are safe from other programs. The file does not hold the disk's whole reserve, because that
+//! would double the commit logs' space.
 
 use std::fs::File;
 use std::io;

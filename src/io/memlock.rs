@@ -166,7 +166,7 @@ pub(super) fn may_charge_rings() -> bool {
 
 /// Unlocks the buffers that glommio registered for this executor. Only glommio's direct files would use them, and they
 /// take more locked memory than all the rings. glommio has no option for this and hides its ring descriptors, so those
-/// are found by the buffers' address. If that fails, the buffers stay locked.
+/// are found by the buffers' address. If that fails, the buffers stay locked. Using them would save no CPU.
 #[allow(unsafe_code)]
 pub(super) fn unregister_runtime_buffers() {
     const IORING_UNREGISTER_BUFFERS: libc::c_uint = 1;

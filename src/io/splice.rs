@@ -56,8 +56,9 @@ pub use source::SpliceSource;
 /// range.
 const PROVEN_PEER_BYTES: u64 = 8 << 20;
 
-/// The kernel reads ahead in a range of this size, even if it continues no earlier one. Only readahead gets large folios,
-/// which cost much less CPU time than single pages.
+/// The kernel reads ahead in a range of this size, even if it continues no earlier one. Only readahead gets large
+/// folios, which cost much less CPU time than single pages. Without them, reads cost 50 % more CPU, and faulting huge
+/// pages in through a mapping costs more still. A smaller single fetch reads only what it delivers.
 const SEQUENTIAL_RANGE_BYTES_MIN: u64 = 8 << 20;
 
 /// Once a splice has worked, a refusal is specific to one file system or socket, and other responses still try.
@@ -71,7 +72,8 @@ struct Part {
     len: usize,
     advice: Advice,
     /// Whether the part is read alone, after the earlier parts of its range, because concurrent reads defeat the
-    /// kernel's readahead. Other parts are read concurrently, to fill the disk's queue.
+    /// kernel's readahead. Other parts are read concurrently, to fill the disk's queue. Without readahead, a MiB takes
+    /// 64 page cache allocations instead of 8.
     is_ordered: bool,
     range: Rc<Semaphore>,
 }

@@ -87,7 +87,9 @@ impl LinkHost {
 
     fn topic_defaults(&self) -> TopicDefaults {
         let config = self.state.config();
-        config.map(|it| it.topic_defaults).unwrap_or_default()
+        config
+            .map(|it| it.topic_defaults.clone())
+            .unwrap_or_default()
     }
 }
 

@@ -3,6 +3,8 @@
 //! The thread keeps as many requests in flight as allowed, uses vectored writes straight from the shared batches, and
 //! reads responses only when it cannot send. Small requests that are ready together are written with one call, as a
 //! broker's responses are.
+//!
+//! With one call for each small request, the generator would be nearly as busy as the broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

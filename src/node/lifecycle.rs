@@ -254,7 +254,15 @@ impl Lifecycle {
             share_sessions: Arc::default(),
         };
         let (control, names) = (self.quorum.control.clone(), self.listeners.names.clone());
-        spawn_shards(setup, link, control, link_calls, names).map_err(NodeError::run)
+        spawn_shards(
+            setup,
+            link,
+            control,
+            link_calls,
+            names,
+            ringmain_admin::serve_on_shard,
+        )
+        .map_err(NodeError::run)
     }
 
     fn spawn_tasks(

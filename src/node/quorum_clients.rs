@@ -167,12 +167,12 @@ impl QuorumClients {
             let _thread = thread;
             let node = ControllerNode {
                 // Dynamic settings that conflict with this node's file must not block the request that removes them.
-                config: state.config().map_or(own, Arc::new),
+                config: state.config().unwrap_or(own),
                 security,
                 has_registry: state.schema_registry().is_some(),
                 image: Box::new(move || state.image()),
             };
-            let response = request.respond(control, node)?;
+            let response = ringmain_admin::serve_on_controller_listener(&request, control, node)?;
             reserve_unsent(response.len()).map(|memory| (response, memory))
         };
         spawn_blocking(serve)

@@ -16,7 +16,7 @@ use ringmain_config::{
 };
 use ringmain_control::quorum_thread::QuorumLink;
 use ringmain_engine::net::connection_quotas::ConnectionQuotas;
-use ringmain_engine::shard::broker_config;
+use ringmain_engine::shard::{EffectiveConfig, broker_config};
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_protocol::versions;
 use ringmain_security::node::NodeSecurity;
@@ -59,6 +59,7 @@ pub(super) async fn update_connection_limits(
 #[derive(Clone)]
 pub(super) struct EffectiveSettings {
     config: Arc<BrokerConfig>,
+    effective: Arc<EffectiveConfig>,
     topic_defaults: Arc<Mutex<TopicDefaults>>,
     settings: watch::Sender<BrokerSettings>,
     /// The current warnings, which have already been logged.
@@ -70,6 +71,7 @@ impl EffectiveSettings {
         let topic_defaults = Arc::new(Mutex::new(config.topic_defaults.clone()));
         let this = Self {
             settings: watch::Sender::new(config.settings.clone()),
+            effective: Arc::new(EffectiveConfig::new(Arc::clone(&config))),
             config,
             topic_defaults,
             warnings: Arc::default(),
@@ -80,7 +82,7 @@ impl EffectiveSettings {
 
     /// Returns the new effective broker settings.
     pub(super) fn apply(&self, image: &MetadataImage) -> Option<BrokerSettings> {
-        let Ok(config) = broker_config(image, &self.config) else {
+        let Some(config) = self.effective.at(image) else {
             // The shards report the conflict. It must not make the listeners revert to the file's certificates and
             // users.
             let layers = layers(&self.config, image);
@@ -94,7 +96,7 @@ impl EffectiveSettings {
             self.settings.send_replace(config.settings.clone());
             self.warn_of_misfits(&config);
         }
-        Some(config.settings)
+        Some(config.settings.clone())
     }
 
     /// Delays a clustered node's registration while its dynamic settings are unusable, so that other nodes lead its

@@ -1,6 +1,8 @@
 //! Waits at startup for external dependencies: DNS names and OAuth issuers.
 //!
 //! An exit would count as a bad configuration, after which supervisors do not restart a node.
+//!
+//! It would also hide the reason from probes. A supervisor that does restart the node would add a growing delay.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;

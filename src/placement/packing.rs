@@ -6,6 +6,9 @@
 //!
 //! A host core gets the budgets of its packed cores, but not their CPUs, commit logs or disk threads. So those make up
 //! a [`Load`].
+//!
+//! If other processes delay a host core, the node spreads, and later chooses a freer core. `node.id` breaks ties, so
+//! that nodes on one machine choose different host cores.
 
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,9 @@
 //! log-in.
 //!
 //! The token is regenerated at each start, so a backup never holds a valid one.
+//!
+//! A file proves who the caller is. A loopback address proves nothing, and the socket's owner would also admit SSH
+//! tunnels and proxies of that user.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Write};

@@ -232,7 +232,15 @@ impl Broker {
             share_sessions: Arc::default(),
         };
         let (links, names) = (flume::unbounded().0, vec![LISTENER.to_owned()]);
-        spawn_shards(setup, link, control.handle.clone(), links, names).unwrap()
+        spawn_shards(
+            setup,
+            link,
+            control.handle.clone(),
+            links,
+            names,
+            ringmain_admin::serve_on_shard,
+        )
+        .unwrap()
     }
 
     /// The caller holds the `publishing_lock`.

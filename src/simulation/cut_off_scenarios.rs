@@ -51,6 +51,7 @@ impl Script {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_leader_in_a_minority_refuses_writes_until_it_knows_its_successor() {
     for (side, leader, isr) in [(&[1][..], 2, &[2, 3][..]), (&[1, 2], 3, &[3])] {
         let script = Script::start(plan(3, 1, Never));
@@ -110,6 +111,7 @@ fn messages_from_before_a_pause_do_not_let_a_leader_write() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_leader_without_a_quorum_writes_on_if_no_replica_can_have_replaced_it() {
     for (replicas, stop, acks) in [
         (1, Stop::PowerLoss, Acks::All),

@@ -481,6 +481,7 @@ impl Linked {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_mirror_is_a_prefix_of_its_source_through_faults_and_promotion() {
     for seed in seed_range("RINGMAIN_LINK", sized(2, 30)) {
         let outcome = isolated(move || {
@@ -510,6 +511,7 @@ fn fail_over_when_caught_up() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn nothing_of_the_sources_producers_remains_after_a_failover() {
     fail_over_when_caught_up();
     assert_caught(

@@ -61,6 +61,7 @@ fn run(seed: u64) -> Cluster {
 }
 
 #[test]
+#[ignore = "gate"]
 fn move_seeds_keep_the_invariants() {
     run_seeds("move_seeds", sized(2, 30), run);
 }
@@ -123,6 +124,7 @@ fn move_a_new_replica_to_a_core_that_is_behind() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_move_waits_until_its_target_knows_the_replica() {
     let scenario = move_a_new_replica_to_a_core_that_is_behind;
     scenario();

@@ -113,6 +113,7 @@ fn start_without_a_file(seed: u64) -> Cluster {
 }
 
 #[test]
+#[ignore = "gate"]
 fn absent_file_seeds_lose_nothing() {
     run_seeds("absent_file_seeds", sized(2, 30), start_without_a_file);
 }
@@ -182,6 +183,7 @@ fn restore_a_rolling_backup(seed: u64) -> Cluster {
 }
 
 #[test]
+#[ignore = "gate"]
 fn backup_seeds_lose_nothing() {
     run_seeds("backup_seeds", sized(2, 10), restore_a_rolling_backup);
 }

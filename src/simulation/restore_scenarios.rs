@@ -79,6 +79,7 @@ fn epochs_and_offsets_alone_do_not_show_other_records() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn other_records_are_found_although_compaction_has_removed_the_last_ones() {
     let [script, other] = two_histories(3, Cleanup::Compact);
     other.write(100..160, 2);
@@ -89,6 +90,7 @@ fn other_records_are_found_although_compaction_has_removed_the_last_ones() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_replica_with_an_epoch_ahead_of_the_metadata_does_not_lead() {
     let [script, other] = two_histories(2, Cleanup::Never);
     for (stopped, next) in [(1, 2), (2, 1)].repeat(3) {

@@ -166,7 +166,7 @@ pub fn run_seeds(test: &str, count: u64, run: fn(u64) -> Cluster) {
                 .for_each(|(event, count)| *totals.entry(event).or_default() += count),
             Err(message) => {
                 println!(
-                    "seed {seed}: {message}\nrepeat: RINGMAIN_CLUSTER_SEED={seed} RINGMAIN_CLUSTER_TRACE=1 cargo test --lib {test}"
+                    "seed {seed}: {message}\nrepeat: RINGMAIN_CLUSTER_SEED={seed} RINGMAIN_CLUSTER_TRACE=1 cargo test --lib {test} -- --include-ignored"
                 );
                 failed.push(seed);
             }

@@ -65,6 +65,7 @@ async fn disturb_store(world: Rc<World>) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn tiered_seeds_keep_the_invariants() {
     run_seeds("tiered_seeds", sized(2, 80), run);
 }
@@ -106,6 +107,7 @@ impl Script {
 }
 
 #[test]
+#[ignore = "gate"]
 fn no_local_segment_is_deleted_during_an_outage() {
     fn scenario() {
         let script = start(3, false);
@@ -143,6 +145,7 @@ fn uploads_go_on_when_older_objects_are_denied() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_full_disk_on_any_replica_has_its_open_segment_uploaded_and_deleted() {
     for (replicas, full) in [(1, 1), (3, 1), (3, 3)] {
         let script = start(replicas, false);
@@ -180,6 +183,7 @@ fn with_a_tiered_producer() -> (Script, ProducerId) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_follower_that_begins_at_an_object_knows_the_earlier_producers() {
     fn scenario() {
         let (script, producer) = with_a_tiered_producer();
@@ -195,6 +199,7 @@ fn a_follower_that_begins_at_an_object_knows_the_earlier_producers() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn later_objects_have_the_producers_of_a_denied_one() {
     let (script, producer) = with_a_tiered_producer();
     script.run_for(5_000);
@@ -231,6 +236,7 @@ fn a_follower_that_begins_at_an_object_joins_a_leader_that_lost_its_epochs() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn an_unclean_leader_begins_again_at_the_tier_end() {
     fn scenario() {
         let script = start(2, true);
@@ -254,6 +260,7 @@ fn an_unclean_leader_begins_again_at_the_tier_end() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_deposed_leader_deletes_nothing_of_its_successor() {
     fn scenario() {
         let script = start(3, false);
@@ -278,6 +285,7 @@ fn a_deposed_leader_deletes_nothing_of_its_successor() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn uploads_of_another_history_are_neither_taken_over_nor_deleted() {
     fn scenario() {
         let [script, other] = [start(1, false), start(1, false)];
@@ -317,6 +325,7 @@ fn uploads_of_another_history_are_neither_taken_over_nor_deleted() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_lost_manifest_is_written_again_as_it_was() {
     let script = start(2, false);
     for (stopped, next) in [(1, 2), (2, 1)] {

@@ -24,7 +24,7 @@ use ringmain_config::BrokerConfig;
 use ringmain_config::rebalance::RebalanceConfig;
 use ringmain_engine::shard::messages::PartitionKey;
 use ringmain_engine::shard::tiering::TierLink;
-use ringmain_engine::shard::{ReplicaLag, broker_config};
+use ringmain_engine::shard::{EffectiveConfig, ReplicaLag};
 use ringmain_observability::schema_registry::RegistryStatus;
 use ringmain_observability::{Health, MetricsRegistry};
 use ringmain_placement::log_dirs::LogDirs;
@@ -65,6 +65,7 @@ struct Inner {
     http_memory: Arc<HttpMemory>,
     /// Without the dynamic settings.
     config: BrokerConfig,
+    effective_config: EffectiveConfig,
 }
 
 #[derive(Debug, Default)]
@@ -138,6 +139,7 @@ impl AdminState {
             history: History::default(),
             http_memory: HttpMemory::new(config.http_budgets()),
             config: config.clone(),
+            effective_config: EffectiveConfig::new(Arc::new(config.clone())),
         }))
     }
 
@@ -385,8 +387,8 @@ impl AdminState {
     }
 
     /// Returns the effective settings according to the image that the shards are using.
-    pub fn config(&self) -> Option<BrokerConfig> {
-        broker_config(&self.image(), &self.0.config).ok()
+    pub fn config(&self) -> Option<Arc<BrokerConfig>> {
+        self.0.effective_config.at(&self.image())
     }
 
     pub fn rebalance_config(&self) -> RebalanceConfig {

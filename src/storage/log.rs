@@ -202,14 +202,15 @@ enum Flaw {
     WriteBackWithoutFlush,
 }
 
-/// A device benefits from a few writes in flight beside the commit log's.
+/// A device benefits from a few writes in flight beside the commit log's. Without a bound, they stall commits.
 const STAGED_AT_A_TIME: usize = 4;
 
 /// All logs create their backlog markers when an overload begins, and they roll together. Their fsyncs share cache
 /// flushes.
 const MARKED_AT_A_TIME: usize = 64;
 
-/// Smaller appends cost less through the commit log, although it writes them twice.
+/// Smaller appends cost less through the commit log, although it writes them twice. A higher threshold gains nothing
+/// for 64 KiB batches, and costs CPU for 256 KiB ones.
 const DIRECT_BYTES_MIN: usize = 128 << 10;
 
 impl<D: Disk> CoreStorage<D> {
@@ -379,7 +380,8 @@ pub struct LogConfig {
     pub direct_bytes_min: usize,
     /// The size limit of a tail cache chunk. A batch of at least half this size gets its own chunk.
     pub chunk_bytes_max: usize,
-    /// Pending batches are staged to the segment in writes of at least this size.
+    /// Pending batches are staged to the segment in writes of at least this size. Smaller writes cost more CPU, as do
+    /// smaller commit logs. Buffered writes were no cheaper than `O_DIRECT`, in a noisy comparison.
     pub stage_bytes_min: usize,
 }
 
@@ -473,7 +475,7 @@ impl<D: Disk, S: DerivedState> Clone for Log<D, S> {
 }
 
 /// The fields that an append needs are adjacent, here and in the state. With thousands of logs none of them is in the
-/// CPU cache, and an append stalls on each cache line.
+/// CPU cache, and an append stalls on each cache line. Prefetching this state gains nothing.
 #[repr(C)]
 struct LogInner<D: Disk, S: DerivedState> {
     core: Rc<CoreStorage<D>>,

@@ -38,7 +38,8 @@ pub const STAGED_SUFFIX: &str = ".staged";
 /// prefix.
 pub(crate) const SET_ASIDE: &str = "set-aside";
 const MAGIC: &[u8; 4] = b"RMTR";
-/// In the ownership of a commit log entry, the count lies above the generation and the moves.
+/// In the ownership of a commit log entry, the count lies above the generation and the moves. So it is at most
+/// 16,777,215.
 const COUNT_SHIFT: u32 = 40;
 pub(super) const COUNT_MAX: u32 = (1 << (u64::BITS - COUNT_SHIFT)) - 1;
 

@@ -2,6 +2,8 @@
 //! fetches.
 //!
 //! [`reading`] serves consumers, [`readers`] sets their read-ahead by their read rate, and [`pool`] divides the memory.
+//!
+//! Manifests and indexes get an eighth of the memory, and can briefly exceed that.
 
 mod pool;
 mod readers;

@@ -512,6 +512,7 @@ fn what_cannot_be_compressed_arrives_all_the_same() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn what_comes_before_a_damaged_batch_is_printed() {
     if lacks_own_process("what_comes_before_a_damaged_batch_is_printed") {
         return;

@@ -3,14 +3,14 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::runner::{self, Ended, finish};
 use crate::security::{Secured, assert_fails, succeeded};
-use crate::support::{Broker, broker_binary, reserve_port};
+use crate::support::{Broker, reserve_port};
 
 /// A user's home directory, which is also where commands run.
 struct Home(TempDir);
@@ -48,14 +48,8 @@ impl Home {
 
     /// Runs the command on a terminal, and returns all its output.
     fn on_terminal(&self, line: &str, answer: &str) -> String {
-        let mut command = Command::new("script");
-        let line = format!("{} {line}", broker_binary());
-        command.args(["-qc", &line, "/dev/null"]);
+        let mut command = runner::terminal_command("", line);
         self.enter(&mut command);
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
         finish(command, answer.as_bytes()).text().replace('\r', "")
     }
 

@@ -34,7 +34,17 @@ impl Ended {
 }
 
 pub fn command(bootstrap: &str, words: &[&str]) -> Command {
-    let mut command = Command::new(broker_binary());
+    program(&broker_binary(), bootstrap, words)
+}
+
+/// Like [`command`], on a terminal. All its output comes on stdout.
+pub fn terminal_command(bootstrap: &str, line: &str) -> Command {
+    let line = format!("{} {line}", broker_binary());
+    program("script", bootstrap, &["-qc", &line, "/dev/null"])
+}
+
+fn program(path: &str, bootstrap: &str, words: &[&str]) -> Command {
+    let mut command = Command::new(path);
     command
         .args(words)
         .env("RINGMAIN_BOOTSTRAP", bootstrap)

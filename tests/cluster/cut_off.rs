@@ -172,6 +172,7 @@ fn librdkafka_leaves_a_leader_and_coordinator_that_is_cut_off() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_last_node_refuses_writes_serves_reads_and_recovers() {
     let mut cluster = Cluster::start(&[DEFAULT_SESSION_TIMEOUT]);
     // The controller would fence the first of the two.

@@ -126,3 +126,26 @@ fn a_link_leaves_a_source_leader_that_is_cut_off_from_its_cluster() {
     copied.dedup();
     assert_eq!(copied, ["before", "after"]);
 }
+
+#[test]
+#[ignore = "gate, release"]
+fn a_reversed_link_keeps_the_replication_factor_of_its_source() {
+    let single = [
+        ("default.replication.factor", "1"),
+        ("min.insync.replicas", "1"),
+        ("ringmain.links.promote.quiet.ms", "500"),
+    ];
+    let (source, mut target) = (
+        Cluster::start(&single),
+        Cluster::configure(1, None, &single),
+    );
+    target.revive();
+    source.create("t", &[1, 2, 3], &[]);
+    source.write("t", "a");
+    target.run(&format!("link create l --source {}", source.bootstrap()));
+    target.run("link promote l --yes");
+    assert_eq!(target.json("topic describe t")["replication_factor"], 1);
+    target.run("link reverse l --yes");
+    wait_equal("the copy", 1, || source.offset("t", LATEST));
+    assert_eq!(source.json("topic describe t")["replication_factor"], 3);
+}

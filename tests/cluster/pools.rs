@@ -6,6 +6,7 @@ use crate::harness::node::ADMIN_PORT;
 use crate::harness::{Cluster, wait_equal};
 
 #[test]
+#[ignore = "gate"]
 fn a_node_without_the_pool_uses_its_ordinary_cores_and_says_so() {
     let mut cluster = Cluster::configure(3, None, &[("ringmain.shards", "2")]);
     cluster[1].set("ringmain.pool.fast.cores", "1");

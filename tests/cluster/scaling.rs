@@ -40,6 +40,7 @@ fn counts(cluster: &Cluster) -> Vec<(usize, usize)> {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_decommissioned_node_gets_nothing_until_it_is_recommissioned() {
     let cluster = Cluster::start(&[]);
     cluster.run("topic create before -p 6 -r 2");

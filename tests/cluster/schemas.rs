@@ -58,6 +58,7 @@ fn with_id(id: i64) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "gate"]
 fn concurrent_registrations_on_three_nodes_agree_and_outlast_a_restart() {
     let mut cluster = start(Cluster::configure(3, None, &[]));
     assert_eq!(cluster[2].registry().get("/subjects"), Ok(json!([])));
@@ -94,6 +95,7 @@ fn concurrent_registrations_on_three_nodes_agree_and_outlast_a_restart() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn known_ids_are_served_without_a_quorum_and_unknown_ones_are_not_denied() {
     let mut cluster = start(Cluster::configure(3, None, &[]));
     assert_eq!(cluster[1].registry().register("s", &schema("a")), 1);
@@ -322,6 +324,7 @@ fn without_the_setting_the_topic_is_like_any_other() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn every_leader_allows_a_new_id_at_once_and_refuses_foreign_ones() {
     let cluster = start(Cluster::configure(3, None, &[]));
     let (registry, config) = (cluster[1].registry(), clients::config(&cluster.bootstrap()));

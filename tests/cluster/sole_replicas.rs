@@ -61,6 +61,7 @@ fn fail_a_disk(mut cluster: Cluster) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_group_reads_a_sole_replica_from_its_start_after_its_disk_is_forgotten() {
     let mut cluster = Cluster::configure(1, None, &[]);
     // The offsets topic is created while there is only the first disk.

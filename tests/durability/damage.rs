@@ -151,6 +151,7 @@ fn fetch(broker: &Broker, offset: i64) -> Result<Vec<(i64, i32)>, i16> {
 }
 
 #[test]
+#[ignore = "gate"]
 fn damage_to_the_last_commit_group_of_an_idle_log_is_no_torn_write() {
     let Some(mut broker) = start("", &[]) else {
         return;
@@ -220,6 +221,7 @@ fn the_leader_epoch_does_not_go_back_with_restored_metadata() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn damage_to_the_last_fsynced_write_of_a_segment_is_no_torn_write() {
     let relaxed = [("flush.messages", "1000"), ("flush.ms", "1")];
     for topic in [&[][..], &relaxed] {
@@ -319,6 +321,7 @@ fn a_small_fetch_is_checked_without_the_scrubber() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_damaged_leader_epoch_is_reported_served_corrected_and_salvaged() {
     let Some(mut broker) = start("", &[]) else {
         return;

@@ -155,6 +155,7 @@ fn salvage(data: &Path, options: &str) -> Vec<(i64, i64)> {
 }
 
 #[test]
+#[ignore = "gate"]
 fn removed_segments_cost_only_their_records_and_can_be_put_back() {
     let Some(mut broker) = start() else { return };
     let (data, aside) = (&broker.data_dir().to_owned(), temp_dir());

@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::admin::locate;
 use super::volumes::DiskVolume;
 use crate::cluster::admin::StatusPages;
 use crate::topic::joined;
 use ringmain_base::text::printable;
 use ringmain_base::units::show_bytes;
-use ringmain_client::Cluster;
-use ringmain_command::{Column, ConnectArgs, Failure, Listing};
+use ringmain_command::{AdminClient, Column, ConnectArgs, Listing};
 use ringmain_config::format_cores;
 use ringmain_config::per_core::EffectiveSetting;
 use ringmain_status::MovedPartition;
@@ -117,18 +115,10 @@ pub(crate) struct TopicCore {
 
 impl TopicCores {
     /// Failed lookups become warnings.
-    pub fn query(
-        cluster: &mut Cluster,
-        admin: Option<&str>,
-        connect: &ConnectArgs,
-        topic: &str,
-    ) -> Result<Self, Failure> {
-        let page = match locate(admin, connect, cluster) {
-            Ok(Some((admin, _))) => admin.cores(Some(topic), connect.timeout.min(DESCRIBE_TIMEOUT)),
-            Ok(None) => Err("no admin HTTP server was found; give --admin HOST:PORT".to_owned()),
-            Err(Failure::Message { message, .. }) => Err(message),
-            Err(failure) => return Err(failure),
-        };
+    pub fn query(admin: &Result<AdminClient, String>, connect: &ConnectArgs, topic: &str) -> Self {
+        let admin = admin.as_ref().map_err(String::clone);
+        let page =
+            admin.and_then(|it| it.cores(Some(topic), connect.timeout.min(DESCRIBE_TIMEOUT)));
         let mut found = Self::default();
         let nodes = page.map(|it| it.nodes).unwrap_or_else(|reason| {
             found
@@ -152,7 +142,7 @@ impl TopicCores {
                 })
             }));
         }
-        Ok(found)
+        found
     }
 
     /// Returns paragraphs, each followed by an empty line. `all` includes the settings that have their default value.

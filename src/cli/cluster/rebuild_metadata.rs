@@ -6,7 +6,7 @@ use clap::Args;
 use serde::Serialize;
 
 use ringmain_base::NodeId;
-use ringmain_cli_records::rebuild::{FoundTopic, Rebuild};
+use ringmain_cli_logs::rebuild::{FoundTopic, Rebuild};
 use ringmain_command::output::{Consent, confirm, print_json, print_lines};
 use ringmain_command::{Column, Failure, Listing, print_notice, require_owner};
 

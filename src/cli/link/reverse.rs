@@ -78,7 +78,14 @@ pub(super) fn run(args: &ReverseArgs) -> Result<(), Failure> {
     }
     let (deleted, report) = match is_reversed(&mut here, &mut source, name)? {
         true => (Vec::new(), Report::default()),
-        false => replace_topics(args, &link, &mut here, &mut source)?,
+        false => {
+            let reversal = Reversal::check(args, &link, &mut here, &mut source)?;
+            reversal.confirm(args, &mut here, &mut source)?;
+            (
+                reversal.topics(),
+                reversal.replace_topics(args, &mut source)?,
+            )
+        }
     };
     let request = Request::Delete { name: name.clone() };
     api::change::<Vec<String>>(&mut here, &request)?;
@@ -114,93 +121,131 @@ fn is_reversed(here: &mut Cluster, source: &mut Cluster, name: &str) -> Result<b
     Ok(true)
 }
 
-/// Replaces the link's topics at the source with mirrors. Returns the deleted topics, and what the new link copies.
-fn replace_topics(
-    args: &ReverseArgs,
-    link: &LinkStatus,
-    here: &mut Cluster,
-    source: &mut Cluster,
-) -> Result<(Vec<String>, Report), Failure> {
-    let present = source.info()?.topics;
-    let mut link = link.clone();
-    (link.topics).retain(|topic| present.iter().any(|it| it.name == topic.name));
-    let names = Vec::from_iter(link.topics.iter().map(|it| it.name.clone()));
-    let former = FormerTopic::read_all(source, &names)?;
-    let mut spec = reversed_spec(args, &link, here)?;
-    spec.replication_factor = former::replication_factor(&former, here)?;
-    let create = |is_dry_run| Request::Create {
-        name: link.name.clone(),
-        spec: Box::new(spec.clone()),
-        is_dry_run,
-    };
-    let cannot_copy = |reason: String| {
-        Failure::run(format!(
-            "the source cannot copy from this cluster (see --link-source and --link-config), and is unchanged: {reason}"
-        ))
-    };
-    let reached = api::change::<Report>(source, &create(true))
-        .map_err(|it| cannot_copy(it.to_string()))?
-        .source_cluster_id;
-    if here.metadata(Some(&[]))?.cluster_id.as_ref() != Some(&reached) {
-        return Err(cannot_copy(format!(
-            "it reaches cluster {reached} at {}",
-            spec.source
-        )));
-    }
-    if !args.discard_uncopied {
-        require_copied(here, &link)?;
-        former::require_group_offsets(here, source, &names)?;
-    }
-    let mut topics = names.clone();
-    // A running schema registry forbids the deletion of its topic, which must fail before another topic is gone.
-    topics.sort_compact_by_key(|it| it != SCHEMAS_TOPIC);
-    let question = || {
-        format!(
-            "Delete {} at the source {}, and copy them from here: {}?",
-            counted(topics.len() as u64, "topic"),
-            source.home().address(),
-            listed(&topics)
-        )
-    };
-    args.connect.target.target(here).confirm(
-        Consent::required_unless(args.yes),
-        question,
-        "nothing was changed",
-    )?;
-    // The comparison and the question can take hours.
-    if !args.discard_uncopied && FormerTopic::read_all(source, &names)? != former {
-        return Err(Failure::run(
-            "nothing was changed, because the source's topics have changed meanwhile; stop its clients, and run this again",
-        ));
-    }
-    let timeout_ms = args.connect.target.timeout_ms();
-    let mut replace = || {
-        for topic in &topics {
-            source.controller()?.delete_topic(topic, timeout_ms)?;
+/// The link to create at the source, and the topics there that its mirrors replace.
+struct Reversal {
+    name: String,
+    spec: LinkSpec,
+    former: Vec<FormerTopic>,
+}
+
+impl Reversal {
+    /// Changes nothing.
+    fn check(
+        args: &ReverseArgs,
+        link: &LinkStatus,
+        here: &mut Cluster,
+        source: &mut Cluster,
+    ) -> Result<Self, Failure> {
+        let present = source.info()?.topics;
+        let mut link = link.clone();
+        (link.topics).retain(|topic| present.iter().any(|it| it.name == topic.name));
+        // A running schema registry forbids the deletion of its topic, which must fail before another topic is gone.
+        (link.topics).sort_compact_by_key(|it| it.name != SCHEMAS_TOPIC);
+        let topics = Vec::from_iter(link.topics.iter().map(|it| it.name.clone()));
+        let mut reversal = Self {
+            name: link.name.clone(),
+            former: FormerTopic::read_all(source, &topics)?,
+            spec: reversed_spec(args, &link, here)?,
+        };
+        reversal.spec.replication_factor = former::replication_factor(&reversal.former, here)?;
+        reversal.require_reachable(here, source)?;
+        if !args.discard_uncopied {
+            require_copied(here, &link)?;
+            former::require_group_offsets(here, source, &topics)?;
         }
-        // The node that creates the link must know of the deletions.
-        source.with_failover(|it| it.home().sync_metadata())?;
-        api::change::<Report>(source, &create(false))
-    };
-    former.iter().for_each(FormerTopic::print_settings);
-    let report = replace().inspect_err(|_| {
-        print_notice("the link is not reversed yet; run this command again to go on");
-    })?;
-    let mut missing = Vec::new();
-    for topic in &former {
-        match report.topics.iter().any(|it| it.name == topic.name) {
-            true => topic.restore_settings(source)?,
-            false => missing.push(topic.name.clone()),
+        Ok(reversal)
+    }
+
+    fn require_reachable(&self, here: &mut Cluster, source: &mut Cluster) -> Result<(), Failure> {
+        let cannot_copy = |reason: String| {
+            Failure::run(format!(
+                "the source cannot copy from this cluster (see --link-source and --link-config), and is unchanged: {reason}"
+            ))
+        };
+        let reached = api::change::<Report>(source, &self.creation(true))
+            .map_err(|it| cannot_copy(it.to_string()))?
+            .source_cluster_id;
+        if here.metadata(Some(&[]))?.cluster_id.as_ref() != Some(&reached) {
+            return Err(cannot_copy(format!(
+                "it reaches cluster {reached} at {}",
+                self.spec.source
+            )));
+        }
+        Ok(())
+    }
+
+    fn confirm(
+        &self,
+        args: &ReverseArgs,
+        here: &mut Cluster,
+        source: &mut Cluster,
+    ) -> Result<(), Failure> {
+        let topics = self.topics();
+        let question = || {
+            format!(
+                "Delete {} at the source {}, and copy them from here: {}?",
+                counted(topics.len() as u64, "topic"),
+                source.home().address(),
+                listed(&topics)
+            )
+        };
+        args.connect.target.target(here).confirm(
+            Consent::required_unless(args.yes),
+            question,
+            "nothing was changed",
+        )?;
+        // The comparison and the question can take hours.
+        if !args.discard_uncopied && FormerTopic::read_all(source, &topics)? != self.former {
+            return Err(Failure::run(
+                "nothing was changed, because the source's topics have changed meanwhile; stop its clients, and run this again",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns what the new link copies.
+    fn replace_topics(&self, args: &ReverseArgs, source: &mut Cluster) -> Result<Report, Failure> {
+        let timeout_ms = args.connect.target.timeout_ms();
+        let mut replace = || {
+            for topic in &self.former {
+                source.controller()?.delete_topic(&topic.name, timeout_ms)?;
+            }
+            // The node that creates the link must know of the deletions.
+            source.with_failover(|it| it.home().sync_metadata())?;
+            api::change::<Report>(source, &self.creation(false))
+        };
+        self.former.iter().for_each(FormerTopic::print_settings);
+        let report = replace().inspect_err(|_| {
+            print_notice("the link is not reversed yet; run this command again to go on");
+        })?;
+        let mut missing = Vec::new();
+        for topic in &self.former {
+            match report.topics.iter().any(|it| it.name == topic.name) {
+                true => topic.restore_settings(source)?,
+                false => missing.push(topic.name.clone()),
+            }
+        }
+        if !missing.is_empty() {
+            return Err(Failure::run(format!(
+                "the new link does not copy {}, which now exist only here; `ringmain link status {}` at the source says why. Mend that, and run this again",
+                listed(&missing),
+                self.name
+            )));
+        }
+        Ok(report)
+    }
+
+    fn topics(&self) -> Vec<String> {
+        self.former.iter().map(|it| it.name.clone()).collect()
+    }
+
+    fn creation(&self, is_dry_run: bool) -> Request {
+        Request::Create {
+            name: self.name.clone(),
+            spec: Box::new(self.spec.clone()),
+            is_dry_run,
         }
     }
-    if !missing.is_empty() {
-        return Err(Failure::run(format!(
-            "the new link does not copy {}, which now exist only here; `ringmain link status {}` at the source says why. Mend that, and run this again",
-            listed(&missing),
-            link.name
-        )));
-    }
-    Ok((topics, report))
 }
 
 fn reversed_spec(

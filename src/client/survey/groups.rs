@@ -16,7 +16,7 @@ use crate::groups::share::{offsets_request, read_share_offsets};
 use crate::groups::streams::{self, read_streams_groups};
 use crate::groups::{GroupListing, GroupOffsets, MemberInfo, read_groups};
 use crate::responses::{read_structs, skip_throttle_time, text};
-use ringmain_base::compact::{CollectCompact, SortCompact};
+use ringmain_base::compact::SortCompact;
 use ringmain_protocol::wire::WireError;
 
 /// Bounds the work of one request on a broker's core, and the size of its response.
@@ -47,9 +47,9 @@ impl Survey<'_> {
         is_wanted: impl Fn(&str) -> bool,
     ) -> (Vec<SurveyedGroup>, BTreeMap<i32, Gap>) {
         let nodes = self.addresses.keys();
-        let requests: BTreeMap<_, _> = nodes
+        let requests = nodes
             .map(|it| (*it, ListGroupsRequest::default()))
-            .collect_compact();
+            .collect();
         let responses =
             self.query_nodes(ApiKey::ListGroups, 5, requests, |body| read_groups(body, 5));
         let (mut groups, mut gaps) = (Vec::new(), BTreeMap::new());
@@ -175,9 +175,9 @@ impl Survey<'_> {
                 let rest = ids.len().saturating_sub(GROUPS_PER_REQUEST_MAX);
                 (*node, request(ids.split_off(rest)))
             });
-            let requests: BTreeMap<_, _> = requests.collect_compact();
+            let requests = requests.collect();
             let responses = self.query_nodes(api, version, requests, &read);
-            results.extend(responses.into_values().flatten().flatten());
+            results.extend(responses.into_iter().flat_map(|it| it.1).flatten());
             pending.retain(|_, ids| !ids.is_empty());
         }
         results

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Encodable;
 
-use super::{Found, Gap, Survey};
+use super::{Found, Gap, Survey, response_of};
 use crate::TopicInfo;
 use crate::fetch_response::{LEADER_FETCH_VERSION, parse_fetch_response};
 use crate::responses::{read_structs, skip_throttle_time};
@@ -130,11 +130,11 @@ impl Survey<'_> {
     /// The sizes of all replicas, by node. A node that does not respond is left out.
     pub fn replica_sizes(&mut self) -> BTreeMap<i32, PartitionSizes> {
         let request = DescribeLogDirsRequest::default().with_topics(None);
-        let requests: BTreeMap<_, _> = self
+        let requests = self
             .addresses
             .keys()
             .map(|it| (*it, request.clone()))
-            .collect_compact();
+            .collect();
         let responses = self.query_nodes(
             ApiKey::DescribeLogDirs,
             LOG_DIRS_VERSION,
@@ -189,12 +189,12 @@ impl Survey<'_> {
                 .with_topics(vec![topic]);
             (node, request)
         });
-        let requests: BTreeMap<_, _> = requests.collect_compact();
+        let requests = requests.collect();
         let mut responses =
             self.query_nodes(ApiKey::Fetch, LEADER_FETCH_VERSION, requests, read_fetched);
         let results = positions
             .iter()
-            .map(|it| match responses.get_mut(&it.leader) {
+            .map(|it| match response_of(&mut responses, it.leader) {
                 Some(Ok(partitions)) => partitions
                     .remove(&it.partition)
                     .unwrap_or(Err(Gap::Omitted)),
@@ -225,15 +225,15 @@ impl Survey<'_> {
                 led.entry(node).or_default().push((&topic.name, indexes));
             }
         }
-        let requests: BTreeMap<_, _> = led
+        let requests = led
             .into_iter()
             .map(|(node, led)| (node, request(led)))
-            .collect_compact();
-        let responses = self.query_nodes(api, version, requests, read);
+            .collect();
+        let mut responses = self.query_nodes(api, version, requests, read);
         let mut all = PerTopic::new();
         for topic in topics {
             let gaps = topic.partitions.iter().map(|it| {
-                let gap = match responses.get(&it.leader_id) {
+                let gap = match response_of(&mut responses, it.leader_id) {
                     None => Gap::NoLeader,
                     Some(Err(gap)) => gap.clone(),
                     Some(Ok(_)) => Gap::Omitted,
@@ -242,7 +242,7 @@ impl Survey<'_> {
             });
             all.insert(topic.name.clone(), gaps.collect_compact());
         }
-        for (topic, results) in responses.into_values().flatten().flatten() {
+        for (topic, results) in responses.into_iter().flat_map(|it| it.1).flatten() {
             for (index, result) in results {
                 if let Some(entry) = all.get_mut(&topic).and_then(|it| it.get_mut(&index)) {
                     *entry = result;

@@ -9,7 +9,6 @@ use kafka_protocol::messages::{
 use super::{Gap, Survey};
 use crate::responses::text;
 use crate::transactions::{OPEN_STATES, TransactionInfo, read_described, read_transactions};
-use ringmain_base::compact::CollectCompact;
 
 /// Bounds the work of one request on a broker's core, and the size of its response.
 const IDS_PER_REQUEST_MAX: usize = 128;
@@ -30,7 +29,7 @@ impl Survey<'_> {
                     DescribeTransactionsRequest::default().with_transactional_ids(ids),
                 )
             });
-            let requests: BTreeMap<_, _> = requests.collect_compact();
+            let requests = requests.collect();
             let api = ApiKey::DescribeTransactions;
             for (node, response) in self.query_nodes(api, 0, requests, |it| read_described(it)) {
                 let described = response.unwrap_or_else(|gap| {
@@ -59,7 +58,7 @@ impl Survey<'_> {
         let request =
             ListTransactionsRequest::default().with_state_filters(OPEN_STATES.map(text).into());
         let nodes = self.addresses.keys();
-        let requests: BTreeMap<_, _> = nodes.map(|it| (*it, request.clone())).collect_compact();
+        let requests = nodes.map(|it| (*it, request.clone())).collect();
         let api = ApiKey::ListTransactions;
         let mut ids = BTreeMap::<i32, Vec<_>>::new();
         for (node, response) in self.query_nodes(api, 0, requests, |it| read_transactions(it, 0)) {

@@ -1,5 +1,8 @@
 //! What a broker tells the controller about its disks and replicas. Each report is complete, so a lost one or a new
 //! controller needs only the next.
+//!
+//! By default a broker reports every ten seconds. With thousands of replicas it reports as seldom as once a minute,
+//! unless a disk's use has changed by 1 %.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

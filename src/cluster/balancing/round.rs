@@ -1,4 +1,7 @@
 //! The changes of one round, and the command that applies those that still hold.
+//!
+//! The quorum's thread drops a step whose partition has changed. It drops all steps if another automatic move or a
+//! permit to stop has appeared.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
 //! What the balancer remembers between rounds. None of it is stored: under a new controller, every wait starts again.
+//!
+//! A new controller cannot tell how long a node was silent, and waiting again is the safe error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -9,6 +9,8 @@
 //!   | Kafka, Ringmain 0.2.0 | a cluster's first id is anywhere here |  room for jumps | exact in JavaScript up to here
 //! ```
 //!
+//! Starting above the source's highest id would fail for running or dead sources, and for ids older than the link.
+//!
 //! **Invariant:** a cluster moves to another random range with each new cluster link.
 
 use super::{
@@ -73,7 +75,8 @@ pub(super) fn jump(image: &MetadataImage, context: &mut ControllerContext) -> Me
 
 /// Must be called before a process allocates its first block. The process cannot know whether its metadata was
 /// restored, which would reissue ids that producers and partitions still have. Any evidence would be restored too, so
-/// the distance is random.
+/// the distance is random. The partitions' highest id would miss running producers. With a million ids handed out on
+/// each side of a restore, the chance of a repeat is about one in 100,000.
 pub(crate) fn skip(image: &MetadataImage, context: &mut ControllerContext) -> MetadataRecord {
     let range = |next: i64| ((EXACT_ID_MAX - next) / SKIP_PART).max(SKIP_MIN);
     advance(image, context, SKIP_MIN, range)

@@ -1,5 +1,5 @@
 //! What the loss of nodes means for the partitions when the quorum is recovered from one survivor, and the topics of
-//! metadata that is [rebuilt](ringmain_cli_records::rebuild) from partition folders.
+//! metadata that is [rebuilt](ringmain_cli_logs::rebuild) from partition folders.
 
 use std::collections::BTreeSet;
 

@@ -128,7 +128,7 @@ pub fn check_metadata_exists(data_dir: &Path, cluster: &ClusterConfig) -> Result
     }
 }
 
-/// A quorum of one with a [rebuilt](ringmain_cli_records::rebuild) image. Its history conflicts with that of any cluster, so a member
+/// A quorum of one with a [rebuilt](ringmain_cli_logs::rebuild) image. Its history conflicts with that of any cluster, so a member
 /// that was rebuilt by mistake is [refused](super::divergence).
 pub fn create_rebuilt(
     data_dir: &Path,

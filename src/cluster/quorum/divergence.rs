@@ -3,6 +3,8 @@
 //! Every message carries its sender's [`Position`]. A node that finds a conflict drops the message and notifies the
 //! sender, so the two neither vote for nor follow each other. The node exits once a majority of its voters work in a
 //! quorum without it, or as soon as it reaches a node that was [recovered](super::recovery) without its entries.
+//!
+//! Of two conflicting histories, the one with more quorum recoveries wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

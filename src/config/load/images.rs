@@ -72,7 +72,8 @@ impl Loading {
         debezium: Debezium<'_>,
     ) {
         if let Some(location) = variables.first_location(&[ADVERTISED_KEYS, BIND_KEYS].concat()) {
-            self.read_host_and_port(variables, debezium, location);
+            let derived = self.derive_listeners(variables, debezium, location);
+            self.warn_of_host_and_port(variables, derived);
         }
         self.read_bitnami_users(variables);
         let [topics, separators] = TOPIC_KEYS.map(|key| variables.get(key));
@@ -91,17 +92,18 @@ impl Loading {
     /// The listener of Debezium's image, for an environment without addresses. It comes after all sources of settings.
     pub(super) fn apply_debezium_listener(&mut self, debezium: Debezium<'_>) {
         if let Some(location) = debezium.location() {
-            self.read_host_and_port(&ImageVariables(Vec::new()), debezium, location);
+            self.derive_listeners(&ImageVariables(Vec::new()), debezium, location);
         }
     }
 
     /// Before Kafka 3.0, the host and port keys defined one PLAINTEXT listener if the listener lists were unset.
-    fn read_host_and_port(
+    /// Debezium's image does the same. Returns whether they set `listeners`, and whether `advertised.listeners`.
+    fn derive_listeners(
         &mut self,
         variables: &ImageVariables,
         debezium: Debezium<'_>,
         location: Location,
-    ) {
+    ) -> [bool; 2] {
         let settings = BrokerSettings::from_static(self.entries.clone());
         let is_open =
             !self.entries.contains_key(ADVERTISED) && !listeners::has_security_settings(&settings);
@@ -129,6 +131,14 @@ impl Loading {
             let port = variables.get("advertised.port").unwrap_or(port);
             self.set_unless_given(ADVERTISED, format!("PLAINTEXT://{host}:{port}"), &location);
         }
+        [binds, advertises]
+    }
+
+    fn warn_of_host_and_port(
+        &mut self,
+        variables: &ImageVariables,
+        [binds, advertises]: [bool; 2],
+    ) {
         for (keys, is_read, setting) in [
             (BIND_KEYS, binds, LISTENERS),
             (ADVERTISED_KEYS, advertises, ADVERTISED),

@@ -20,6 +20,7 @@ fn the_page_matches_the_settings_table() {
         &sections("broker", broker_settings(), broker_row),
         &sections("topic", topic_settings(), topic_row),
         &sections("group", super::group::ROWS.iter(), |it| row(it, "")),
+        &group_defaults(),
         &sections("client metrics", super::client_metrics::ROWS.iter(), |it| {
             row(it, "")
         }),
@@ -84,19 +85,48 @@ fn sections(
     text
 }
 
-/// Empty if the row would only repeat that of a topic setting.
+/// Empty if the row would only repeat that of a topic or group setting.
 fn broker_row(setting: &Setting) -> String {
-    match setting.update {
-        UpdateMode::ReadOnly => row(setting, ""),
-        UpdateMode::PerBroker => row(setting, " (per-broker)"),
-        UpdateMode::ClusterWide if repeats_topic_setting(setting) => String::new(),
-        UpdateMode::ClusterWide => row(setting, " (dynamic)"),
+    match repeats_topic_setting(setting) || is_about_group_setting(setting) {
+        true => String::new(),
+        false => row(setting, update_note(setting)),
     }
+}
+
+fn update_note(setting: &Setting) -> &'static str {
+    match setting.update {
+        UpdateMode::ReadOnly => "",
+        UpdateMode::PerBroker => " (per-broker)",
+        UpdateMode::ClusterWide => " (dynamic)",
+    }
+}
+
+fn group_defaults() -> String {
+    let mut text = "\n## Defaults and bounds of group settings\n\n\
+        Each of these broker keys is the default of the [group setting](#effective-group-settings) that is named like it, \
+        without `group.`.\nWith `min` or `max` as its third part, it is the lowest or highest value that a group may set.\n\n\
+        | Key | Default | Values |\n|---|---|---|\n"
+        .to_owned();
+    for it in broker_settings().filter(|it| is_about_group_setting(it)) {
+        let (name, note) = (it.name, update_note(it));
+        text += &format!("| `{name}`{note} | {} | {} |\n", default(it), values(it));
+    }
+    text
+}
+
+fn is_about_group_setting(broker: &Setting) -> bool {
+    let name = match Vec::from_iter(broker.name.splitn(4, '.'))[..] {
+        ["group", kind, "min" | "max", rest] => format!("{kind}.{rest}"),
+        ["group", ..] => broker.name["group.".len()..].to_owned(),
+        _ => return false,
+    };
+    broker.support == Support::Effective && super::group::ROWS.iter().any(|it| it.name == name)
 }
 
 fn repeats_topic_setting(broker: &Setting) -> bool {
     topic_settings().any(|topic| {
         broker_key(topic) == Some(broker.name)
+            && broker.update == UpdateMode::ClusterWide
             && topic.support == broker.support
             && topic.default == broker.default
             && values(topic) == values(broker)

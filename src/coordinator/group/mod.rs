@@ -16,6 +16,8 @@
 //!
 //! Rebalances in progress are only in memory. The log gets a record when the leader has assigned and when a group
 //! becomes empty. After a crash, the group has the state of that record.
+//!
+//! **Invariant:** no generation has two assignments, even after a crash.
 
 pub mod classic;
 pub mod context;

@@ -2,6 +2,9 @@
 //!
 //! A change only raises the epoch. The work over all members is left to the assignment, which runs with a later request
 //! if the last one was less than the *assignment interval* ago. So a join costs the same in a group of any size.
+//!
+//! A new or newly loaded group is assigned at once. Until its next assignment, a changed group is `Assigning`:
+//! newcomers have no partitions, and consumers give up only topics that they no longer read or may not describe.
 
 use std::time::Duration;
 

@@ -4,6 +4,9 @@
 //! Reading order: [`topology`] (what the application sends), [`layout`] (its tasks and internal topics), [`messages`],
 //! `state`, `heartbeat`, `assignor`, `endpoints` (for interactive queries), `records`.
 //!
+//! The tasks are derived from the topology whenever one of its topics changes. Members' task offsets, a request to shut
+//! down and the epoch of the endpoints are only in memory.
+//!
 //! **Invariant:** a process has a task in at most one of its members, whatever the role, because they share its state
 //! directory.
 

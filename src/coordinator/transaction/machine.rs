@@ -189,7 +189,8 @@ impl TransactionCoordinator {
     }
 
     /// Moves start times that lie in the future to `now`, so that the next coordinator does not grant these
-    /// transactions their whole timeout again.
+    /// transactions their whole timeout again. This matters because open transactions block consumers. The stored times
+    /// of offsets and transactional ids are not corrected, because one slow clock could then expire them.
     pub fn correct_start_times(&mut self, now: TimestampMs, age: Duration) -> Decision {
         self.age = age;
         let newest_first = self.open.iter().rev();

@@ -1,5 +1,6 @@
 //! Dispatches a request frame to its handler.
 
+mod admin;
 mod postponed;
 
 use std::borrow::Cow;
@@ -27,6 +28,7 @@ use crate::net::{
     Started,
 };
 use crate::shard::messages::{ShardDisk, SharedFile};
+pub use admin::{AdminRequest, AdminResponse, ServeAdmin};
 use postponed::{Postponed, is_repeatable};
 use ringmain_base::limits::ENTITY_REPEATS_MAX;
 use ringmain_io::disk::Disk;
@@ -325,6 +327,7 @@ impl BrokerService {
     }
 }
 
+/// Serves the requests of producers and consumers itself.
 async fn route_request(
     key: ApiKey,
     call: Call<'_>,
@@ -337,47 +340,12 @@ async fn route_request(
                 .serve::<api::ConsumerGroupHeartbeatRequest>(call)
                 .await
         }
-        ApiKey::ConsumerGroupDescribe => {
-            let asked: api::ConsumerGroupDescribeRequest = request.decode()?;
-            check_repetition(&asked.group_ids)?;
-            request.encode(&asked.serve(call).await)
-        }
         ApiKey::StreamsGroupHeartbeat => {
             request
                 .serve::<api::StreamsGroupHeartbeatRequest>(call)
                 .await
         }
-        ApiKey::StreamsGroupDescribe => {
-            let asked: api::StreamsGroupDescribeRequest = request.decode()?;
-            check_repetition(&asked.group_ids)?;
-            request.encode(&asked.serve(call).await)
-        }
-        ApiKey::StreamsGroupTopologyDescriptionUpdate => {
-            request
-                .serve::<api::StreamsGroupTopologyDescriptionUpdateRequest>(call)
-                .await
-        }
         ApiKey::ShareGroupHeartbeat => request.serve::<api::ShareGroupHeartbeatRequest>(call).await,
-        ApiKey::ShareGroupDescribe => {
-            let asked: api::ShareGroupDescribeRequest = request.decode()?;
-            check_repetition(&asked.group_ids)?;
-            request.encode(&asked.serve(call).await)
-        }
-        ApiKey::DescribeShareGroupOffsets => {
-            let asked: api::DescribeShareGroupOffsetsRequest = request.decode()?;
-            check_repetition(asked.groups.iter().map(|it| &it.group_id))?;
-            request.encode(&asked.serve(call).await)
-        }
-        ApiKey::AlterShareGroupOffsets => {
-            request
-                .serve::<api::AlterShareGroupOffsetsRequest>(call)
-                .await
-        }
-        ApiKey::DeleteShareGroupOffsets => {
-            request
-                .serve::<api::DeleteShareGroupOffsetsRequest>(call)
-                .await
-        }
         ApiKey::LeaveGroup => request.serve::<api::LeaveGroupRequest>(call).await,
         ApiKey::OffsetCommit => request.serve::<api::OffsetCommitRequest>(call).await,
         ApiKey::TxnOffsetCommit => request.serve::<api::TxnOffsetCommitRequest>(call).await,
@@ -386,93 +354,18 @@ async fn route_request(
             check_repetition(asked.groups.iter().map(|it| &it.group_id))?;
             request.encode(&asked.serve(call).await)
         }
-        ApiKey::OffsetDelete => request.serve::<api::OffsetDeleteRequest>(call).await,
         ApiKey::FindCoordinator => request.serve::<api::FindCoordinatorRequest>(call).await,
-        ApiKey::ListGroups => request.serve::<api::ListGroupsRequest>(call).await,
-        ApiKey::DescribeGroups => {
-            let asked: api::DescribeGroupsRequest = request.decode()?;
-            check_repetition(&asked.groups)?;
-            request.encode(&asked.serve(call).await)
-        }
-        ApiKey::DeleteGroups => request.serve::<api::DeleteGroupsRequest>(call).await,
         ApiKey::Metadata => request.serve::<api::MetadataRequest>(call).await,
-        ApiKey::DescribeCluster => request.serve::<api::DescribeClusterRequest>(call).await,
-        ApiKey::DescribeTopicPartitions => {
-            request
-                .serve::<api::DescribeTopicPartitionsRequest>(call)
-                .await
-        }
-        ApiKey::CreateTopics => request.serve::<api::CreateTopicsRequest>(call).await,
-        ApiKey::DeleteTopics => request.serve::<api::DeleteTopicsRequest>(call).await,
-        ApiKey::CreatePartitions => request.serve::<api::CreatePartitionsRequest>(call).await,
-        ApiKey::DescribeConfigs => {
-            let asked: api::DescribeConfigsRequest = request.decode()?;
-            let resources = asked.resources.iter();
-            check_repetition(resources.map(|it| (it.resource_type, &it.resource_name)))?;
-            request.encode(&asked.serve(call).await)
-        }
-        ApiKey::AlterConfigs => request.serve::<api::AlterConfigsRequest>(call).await,
-        ApiKey::IncrementalAlterConfigs => {
-            request
-                .serve::<api::IncrementalAlterConfigsRequest>(call)
-                .await
-        }
         ApiKey::ListOffsets => request.serve::<api::ListOffsetsRequest>(call).await,
         ApiKey::OffsetForLeaderEpoch => {
             request
                 .serve::<api::OffsetForLeaderEpochRequest>(call)
                 .await
         }
-        ApiKey::DeleteRecords => request.serve::<api::DeleteRecordsRequest>(call).await,
         ApiKey::InitProducerId => request.serve::<api::InitProducerIdRequest>(call).await,
         ApiKey::AddPartitionsToTxn => request.serve::<api::AddPartitionsToTxnRequest>(call).await,
         ApiKey::AddOffsetsToTxn => request.serve::<api::AddOffsetsToTxnRequest>(call).await,
         ApiKey::EndTxn => request.serve::<api::EndTxnRequest>(call).await,
-        ApiKey::DescribeTransactions => {
-            let asked: api::DescribeTransactionsRequest = request.decode()?;
-            check_repetition(&asked.transactional_ids)?;
-            request.encode(&asked.serve(call).await)
-        }
-        ApiKey::ListTransactions => request.serve::<api::ListTransactionsRequest>(call).await,
-        ApiKey::WriteTxnMarkers => request.serve::<api::WriteTxnMarkersRequest>(call).await,
-        ApiKey::DescribeProducers => {
-            let asked: api::DescribeProducersRequest = request.decode()?;
-            let partitions = asked.topics.iter().flat_map(|topic| {
-                let partitions = topic.partition_indexes.iter();
-                partitions.map(|partition| (&topic.name, *partition))
-            });
-            check_repetition(partitions)?;
-            request.encode(&asked.serve(call).await)
-        }
-        ApiKey::DescribeLogDirs => request.serve::<api::DescribeLogDirsRequest>(call).await,
-        ApiKey::AlterReplicaLogDirs => request.serve::<api::AlterReplicaLogDirsRequest>(call).await,
-        ApiKey::ElectLeaders => request.serve::<api::ElectLeadersRequest>(call).await,
-        ApiKey::AlterPartitionReassignments => {
-            request
-                .serve::<api::AlterPartitionReassignmentsRequest>(call)
-                .await
-        }
-        ApiKey::ListPartitionReassignments => {
-            request
-                .serve::<api::ListPartitionReassignmentsRequest>(call)
-                .await
-        }
-        ApiKey::UnregisterBroker => request.serve::<api::UnregisterBrokerRequest>(call).await,
-        ApiKey::UnregisterController => {
-            request
-                .serve::<api::UnregisterControllerRequest>(call)
-                .await
-        }
-        ApiKey::DescribeClientQuotas => {
-            request
-                .serve::<api::DescribeClientQuotasRequest>(call)
-                .await
-        }
-        ApiKey::UpdateFeatures => request.serve::<api::UpdateFeaturesRequest>(call).await,
-        ApiKey::DescribeQuorum => request.serve::<api::DescribeQuorumRequest>(call).await,
-        ApiKey::AddRaftVoter => request.serve::<api::AddRaftVoterRequest>(call).await,
-        ApiKey::RemoveRaftVoter => request.serve::<api::RemoveRaftVoterRequest>(call).await,
-        ApiKey::ListConfigResources => request.serve::<api::ListConfigResourcesRequest>(call).await,
         ApiKey::GetTelemetrySubscriptions => {
             request
                 .serve::<api::GetTelemetrySubscriptionsRequest>(call)
@@ -481,41 +374,10 @@ async fn route_request(
         ApiKey::PushTelemetry => request.serve::<api::PushTelemetryRequest>(call).await,
         ApiKey::SaslHandshake => request.serve::<api::SaslHandshakeRequest>(call).await,
         ApiKey::SaslAuthenticate => request.serve::<api::SaslAuthenticateRequest>(call).await,
-        ApiKey::DescribeAcls => request.serve::<api::DescribeAclsRequest>(call).await,
-        ApiKey::CreateAcls => request.serve::<api::CreateAclsRequest>(call).await,
-        ApiKey::DeleteAcls => request.serve::<api::DeleteAclsRequest>(call).await,
-        ApiKey::DescribeUserScramCredentials => {
-            request
-                .serve::<api::DescribeUserScramCredentialsRequest>(call)
-                .await
-        }
-        ApiKey::AlterUserScramCredentials => {
-            request
-                .serve::<api::AlterUserScramCredentialsRequest>(call)
-                .await
-        }
-        ApiKey::AlterClientQuotas => request.serve::<api::AlterClientQuotasRequest>(call).await,
-        ApiKey::CreateDelegationToken => {
-            request
-                .serve::<api::CreateDelegationTokenRequest>(call)
-                .await
-        }
-        ApiKey::RenewDelegationToken => {
-            request
-                .serve::<api::RenewDelegationTokenRequest>(call)
-                .await
-        }
-        ApiKey::ExpireDelegationToken => {
-            request
-                .serve::<api::ExpireDelegationTokenRequest>(call)
-                .await
-        }
-        ApiKey::DescribeDelegationToken => {
-            request
-                .serve::<api::DescribeDelegationTokenRequest>(call)
-                .await
-        }
-        other => Err(format!("{other:?} is advertised but has no handler")),
+        // These start a log's writers, which go on to write the producers' batches.
+        ApiKey::DeleteRecords => request.serve::<api::DeleteRecordsRequest>(call).await,
+        ApiKey::WriteTxnMarkers => request.serve::<api::WriteTxnMarkersRequest>(call).await,
+        _ => (call.broker.serve_admin)(AdminRequest { key, call, request }).await,
     }
 }
 

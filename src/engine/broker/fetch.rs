@@ -6,6 +6,12 @@
 //! ```
 //! A fetch visits only the *due* partitions: those that have changed or on which the consumer is behind. If it has less
 //! than `min_bytes`, it waits without holding records until an owner reports a change or `max_wait_ms` expires.
+//!
+//! While memory is short, a fetch that waits for `min_bytes` responds early if its connection holds over 32 KiB of
+//! other responses.
+//!
+//! Beyond its records, a fetch reads index pages, batch headers, and partial sectors or pages. That is about 0.6 KiB
+//! per partition with 512-byte sectors, 3 KiB if spliced, and a sector per backlog run.
 
 pub mod fetch_session;
 mod loads;

@@ -48,6 +48,8 @@ use ringmain_protocol::fetch::TopicRef;
 use ringmain_security::acl::{Authorizer, Rules};
 use view::ClusterView;
 
+pub use dispatch::{AdminRequest, AdminResponse, ServeAdmin};
+
 /// Starts a node's shards, each with a broker for every listener.
 #[inline(never)] // So that the data path is compiled here, and not by the caller.
 pub fn spawn_shards(
@@ -56,9 +58,10 @@ pub fn spawn_shards(
     control: ControlHandle,
     link_calls: flume::Sender<links::LinkCall>,
     listeners: Vec<String>,
+    serve_admin: ServeAdmin,
 ) -> Result<Shards, ExecutorError> {
     Shards::spawn(setup, link, move |shard| {
-        let broker = Broker::new(shard, control.clone(), link_calls.clone());
+        let broker = Broker::new(shard, control.clone(), link_calls.clone(), serve_admin);
         let service = |name| dispatch::BrokerService(Rc::new(broker.on_listener(name)));
         listeners.iter().cloned().map(service).collect()
     })
@@ -69,6 +72,7 @@ pub struct Broker {
     shard: Rc<Shard>,
     control: ControlHandle,
     link_calls: flume::Sender<links::LinkCall>,
+    serve_admin: ServeAdmin,
     /// The listener's name; `None` for the first one.
     listener: Option<Rc<str>>,
     has_rack_selector: bool,
@@ -94,6 +98,7 @@ impl Broker {
         shard: Rc<Shard>,
         control: ControlHandle,
         link_calls: flume::Sender<links::LinkCall>,
+        serve_admin: ServeAdmin,
     ) -> Self {
         shard.shares().control.get_or_init(|| control.clone());
         let slots = shard.replicas().config().fetch_session_slots;
@@ -109,6 +114,7 @@ impl Broker {
             shard,
             control,
             link_calls,
+            serve_admin,
             listener: None,
             fetch_sessions: Rc::new(RefCell::new(sessions)),
             sessionless_cache: SessionlessCache::new(partitions_max),
@@ -128,6 +134,7 @@ impl Broker {
             topic_creations: Rc::clone(&self.topic_creations),
             control: self.control.clone(),
             link_calls: self.link_calls.clone(),
+            serve_admin: self.serve_admin,
             listener: Some(name.into()),
             has_rack_selector: self.has_rack_selector,
             authorizer: self.authorizer.clone(),

@@ -3,6 +3,8 @@
 //! The accept backlog is first in, first out, so a listener that stops accepting delays all addresses equally. A full
 //! listener therefore evicts a connection instead, which `policy` chooses. The same code runs on the shards and on
 //! tokio.
+//!
+//! A fixed limit for each address would refuse clients behind NAT.
 
 mod policy;
 

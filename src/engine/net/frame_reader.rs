@@ -270,6 +270,7 @@ impl FrameReader {
         self.buffer.advance(buffered);
         while bytes.len() < len {
             let left = charge.cover(bytes.len() + 1).await? - bytes.len();
+            // Waking the reader only once per step (`SO_RCVLOWAT`) saves system calls. A higher mark gains nothing.
             self.transport.set_low_water(left.min(FRAME_CHARGE_BYTES));
             if self.transport.read_into(&mut bytes, left).await? == 0 {
                 return Err(FrameError::ClosedInFrame);

@@ -6,6 +6,8 @@
 //! A partition accepts any sequence number from an unknown producer. If the first in-flight batch is refused and the
 //! second accepted, the first is lost or reordered. So retriable refusals are remembered, and later batches are refused
 //! until the first one is retried.
+//!
+//! A partition does not change cores while such a refusal is remembered.
 
 pub mod early;
 pub(crate) mod sequence_gaps;

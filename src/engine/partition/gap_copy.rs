@@ -1,4 +1,7 @@
 //! The messages with which a replica requests a gap's records from its peers, and the validation of those records.
+//!
+//! The replica asks each peer for the first missing offset, on the connection for requests. Copied batches must have
+//! the epochs that the replica has listed.
 
 use std::collections::HashSet;
 use std::ops::Range;

@@ -64,7 +64,7 @@ use store::failed_replicas::FailedReplicas;
 pub use store::list::Stores;
 pub(crate) use store::totals::DiskUse;
 
-pub use metadata::settings::broker_config;
+pub use metadata::settings::{EffectiveConfig, broker_config};
 
 impl<D: Disk> LogOwner<D> for Partition<D> {
     type Derived = Replayed;

@@ -44,7 +44,7 @@ mod snapshots;
 pub(crate) mod testing;
 pub mod tiering;
 
-pub use crate::replica_manager::broker_config;
+pub use crate::replica_manager::{EffectiveConfig, broker_config};
 pub use core::Shard;
 pub use link::ClusterLink;
 pub use replication::contacts::SharedQuorumContact;

@@ -19,8 +19,8 @@ use ringmain_cluster::{ControlHandle, ControllerError, ControllerErrorKind};
 use ringmain_config::memory::HttpBudgets;
 use ringmain_config::{BrokerConfig, TopicConfig};
 use ringmain_engine::net::console_link::User;
+use ringmain_engine::shard::ShardsHandle;
 use ringmain_engine::shard::registry_link::{AppendIfError, RegistryLink};
-use ringmain_engine::shard::{ShardsHandle, broker_config};
 use ringmain_registry::TOPIC;
 use ringmain_registry::api::{Rights, Unrestricted, VIA};
 use ringmain_registry::service::{AppendError, Caller, ForwardError, RegistryHost, Topic};
@@ -77,9 +77,7 @@ impl RegistryHost for NodeHost {
         let topic = image.topic(TOPIC)?;
         let partition = topic.partitions.first()?;
         let inherits = !topic.overrides.contains_key("cleanup.policy");
-        let in_force = inherits
-            .then(|| broker_config(&image, &self.config).ok())
-            .flatten();
+        let in_force = inherits.then(|| self.state.config()).flatten();
         let defaults = &in_force.as_ref().unwrap_or(&self.config).topic_defaults;
         let policy = TopicConfig::from_overrides(defaults, &topic.overrides).cleanup_policy;
         Some(Topic {

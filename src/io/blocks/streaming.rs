@@ -2,6 +2,9 @@
 //!
 //! An ordinary store first reads its target into the cache, which evicts other data. Both are wasted on memory that is
 //! written once and read much later.
+//!
+//! Large batches are copied this way at append, while the source is still cached, because the disk reads them next.
+//! Checksumming in the same pass would still wait for memory.
 
 /// Copies `source` to `target`, which is not in the cache afterwards.
 ///

@@ -6,6 +6,8 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
+/// The heartbeat period of a dormant executor. Staying at 100 ms takes over twice the CPU. The cost is that after a
+/// virtual machine's pause, glommio can stay parked with a runnable task for 2 s.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
 
 /// The most ring polls with work in one period that still count as housekeeping.

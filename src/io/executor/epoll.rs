@@ -2,6 +2,8 @@
 //!
 //! It keeps glommio's order, on which the shards rely: a new task runs at once, woken tasks run first in, first out, and a
 //! task's panic ends the executor.
+//!
+//! tokio and `async-executor` do not fit: they queue new tasks, which reorders requests, and catch their panics.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

@@ -8,6 +8,9 @@
 //! wait for the [scheduler](crate::scheduler). A step never ends within a folio: a socket can reference the page cache
 //! long after the last descriptor is closed, and truncation zeroes the cut part of a folio in place (see
 //! [`crate::splice`]).
+//!
+//! The steps are used on an idle disk too: an fsync waits until all that was freed before it is discarded, which took 2
+//! s for 10 GB.
 #![allow(unsafe_code)]
 
 use std::ffi::OsStr;

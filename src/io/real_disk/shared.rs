@@ -94,7 +94,8 @@ impl SharedFile {
     }
 
     /// Returns the required alignment of a direct read's position and length. Defaults to a block if the file system
-    /// reports none.
+    /// reports none. Aligning to sectors matters for scattered runs: with block alignment, a consumer of 16 KiB batches
+    /// in the backlog reads a tenth more.
     pub(crate) fn read_alignment(&self) -> usize {
         *self.read_alignment.get_or_init(|| {
             // The inode of an open file is in memory, and no file server is asked.

@@ -139,7 +139,9 @@ impl State {
         found
     }
 
-    /// Submits the entries and waits for a completion: busy-polls first, then sleeps. Returns false on timeout.
+    /// Submits the entries and waits for a completion: busy-polls first, then sleeps. Returns false on timeout. Polling
+    /// is off by default, because sleeping is already cheap. At 5,000 records a second, polling for 200 µs doubles the
+    /// CPU time and saves 3 % of p50.
     pub fn wait(&mut self, polling: Duration, time_max: Duration) -> bool {
         let began = Instant::now();
         while began.elapsed() < polling.min(time_max) {

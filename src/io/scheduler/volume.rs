@@ -8,6 +8,9 @@
 //! | writing the appends twice would not fit | they are written once, until the load is well below that |
 //! | small commit groups bring the disk near it | each core writes one group per interval, at the same moments as the others |
 //! | commits leave little of it | write-back takes only that |
+//!
+//! The route follows from the limit and not from stalls, because writing once ends the stalls, and each change of route
+//! logs the pending batches again.
 
 use std::time::Duration;
 

@@ -10,6 +10,9 @@
 //! | they were not, and pieces had to wait | grows, faster each time |
 //!
 //! Background work that moves fewer bytes than appends write is not throttled further, because it would never catch up.
+//!
+//! With a small window, readahead stops and reads shrink towards 128 KiB. Reads are not always small, because reading
+//! 256 KiB at a time instead of 1 MiB doubles the CPU cost.
 
 use std::time::Duration;
 

@@ -1,5 +1,11 @@
 //! Finds the connections that catch up quickly and share no partition with another. The page cache saves them no read,
 //! and direct reads cost less than filling it.
+//!
+//! Direct reads are about 1.6 times as fast. A reader still starts with splices, because the consumers that start
+//! together with it are not yet known.
+//!
+//! The records of a direct read are copied to the socket. `vmsplice` does not say when its pages are free again, and
+//! `SEND_ZC` copies on loopback, so its gain cannot be measured there.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;

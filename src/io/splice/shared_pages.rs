@@ -8,6 +8,8 @@
 //! A partition is a directory, whose files are ordered by name. A reader is a connection. When several readers start
 //! together, the later ones are not yet known at the first one's reads, so a new reader's pages are kept for a grace
 //! period. After that, a single reader retains only the pages that its socket may still reference.
+//!
+//! A grace period for every drop would make one reader hold gigabytes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsStr;
@@ -111,6 +113,7 @@ impl<F: Clone> SharedPages<F> {
             })
     }
 
+    /// Forgets a closed connection, which would otherwise keep its successor on splices.
     pub fn remove_reader(&mut self, reader: SocketAddr) {
         for partition in self.partitions.values_mut() {
             partition.readers.remove(&reader);

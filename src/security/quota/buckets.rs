@@ -1,4 +1,6 @@
 //! Each client's quota usage, across all cores. Only clients that have a quota use this state.
+//!
+//! Connections spread unevenly, so buckets for each core would throttle a client too early.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};

@@ -6,6 +6,9 @@
 //! certificate: type text (in version 2), bytes
 //! ```
 //! Numbers are big-endian. Text follows a u16 length, bytes a u32 length. Passwords are hashed as UTF-16BE.
+//!
+//! Kafka's tutorials and images use this format. The crate `jks` 0.3 is not used, because it lacks bounds checks, so a
+//! damaged store would end the process.
 
 use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY};
 use rustls::pki_types::CertificateDer;

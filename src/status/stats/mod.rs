@@ -5,6 +5,8 @@
 //! [`hardware`] (which limits apply).
 //!
 //! Samples are aligned to the wall clock, so that those of several nodes add up. Nothing is stored on disk.
+//!
+//! The history is in each node's memory, so the charts need neither Prometheus nor the quorum.
 
 mod hardware;
 mod hot;

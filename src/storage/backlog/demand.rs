@@ -4,6 +4,9 @@
 //! Each run costs one I/O operation to read, and a cloud volume has few IOPS. That is still cheapest for a reader of a
 //! few partitions, so write-back is requested only once a file's small runs have cost half as much as reading the whole
 //! file. The file is then read once, regardless of the number and order of readers.
+//!
+//! A shared cache is no alternative: clients let some partitions run far ahead of others, so a cache had each file read
+//! up to eight times. Write-back is due anyway.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;

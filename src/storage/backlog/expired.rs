@@ -31,7 +31,8 @@ pub(super) fn due_through(files: &[PartlyExpired], mut backlog_bytes: u64) -> Op
     due
 }
 
-/// Whether write-back of partly expired files is so far behind that no new file may be created.
+/// Whether write-back of partly expired files is so far behind that no new file may be created. That is so while over
+/// half of the backlog has expired.
 pub(super) fn stops_new_files(expired_bytes: u64, backlog_bytes: u64, file_bytes: u64) -> bool {
     expired_bytes > (backlog_bytes / 2).max(STOPPING_FILES_MIN * file_bytes)
 }

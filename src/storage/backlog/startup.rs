@@ -1,4 +1,9 @@
 //! Reads the spans of all backlog files, once for all shards. Each shard starts with its own subset of the files.
+//!
+//! A full file's spans come from the table at its end, and the other files are scanned. If the files differ from the
+//! inventory, recovery also verifies marked segments outside their spans. After a crash, each log scans the runs behind
+//! its checkpoint and its saved index. The [blocks](super::blocks) that it reads stay in memory, so that all logs share
+//! one pass.
 
 use std::collections::BTreeMap;
 use std::io;

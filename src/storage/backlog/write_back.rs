@@ -1,5 +1,7 @@
 //! Copies runs into their segment file. The copy is idempotent, so it may be interrupted at any point.
 //!
+//! CRCs and the order of offsets are verified, but leader epochs are not.
+//!
 //! **Invariant:** an open log verifies the bytes of a run before it releases that run.
 
 use std::collections::BTreeMap;

@@ -18,6 +18,17 @@
 //! - A file is reused only when all its entries are in flushed segments or re-logged, and a checkpoint records that.
 //!   Until then appends wait: they neither fail nor make the log grow.
 //!
+//! Saturated cores close their commit groups independently, because starting them together does not pay for a barrier
+//! between all cores of a disk. A prototype with two shards gained a median of 2 to 7 % in paired runs (range 0.82 to
+//! 2.4 times), with single records and the generator on the same two cores. The table shows its costs per request, as
+//! multiples of those of a connection that uses only one core's partitions:
+//!
+//! | commit groups | fsyncs | TCP segments |
+//! |---|---|---|
+//! | independent | 1.44 | 1.35 |
+//! | started together | 1.19 | 1.29 |
+//! | gathered for longer | 0.92 | 1.47 |
+//!
 //! **Invariant:** a durable commit group is sealed within two seconds: a later group, an empty one if necessary,
 //! records that it was flushed.
 

@@ -21,6 +21,7 @@ use super::files::file_paths;
 use super::format::{Entry, EntryKind, FileHeader, GroupHeader, HeaderFault, decode_entries};
 use crate::checkpoint::MergedCheckpoint;
 use crate::error::SALVAGE_ADVICE;
+use ringmain_base::compact::SortCompact;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_base::{PartitionIndex, ShardId, TopicId};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
@@ -219,7 +220,7 @@ async fn read_log<D: Disk>(
             chain.first = 0;
         }
     }
-    chains.sort_by_key(|chain| chain.first);
+    chains.sort_compact_by_key(|chain| chain.first);
     // A file that has only later groups is missing its first group.
     let has_later = |chain: &&Chain| chain.beyond.iter().any(|it| it.0 > released);
     let damaged_front = chains.iter().filter(|it| it.first == 0).find(has_later);

@@ -1,5 +1,7 @@
 //! The commit log records a direct write only after its acknowledgement. Until then, two empty files let startup detect
 //! missing data: an index file for the segment, and an [inventory] entry for the partition's folder.
+//!
+//! On a full disk, a segment may be written without that index file.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -39,7 +39,8 @@ pub enum AgeCheck {
     Skip,
 }
 
-/// A segment with runs in the backlog rolls early, by up to 1/N of `segment.bytes`.
+/// A segment with runs in the backlog rolls early, by up to 1/N of `segment.bytes`. The fraction differs by partition,
+/// so that partitions do not roll together.
 const EARLY_ROLL_PART: u64 = 4;
 
 impl<D: Disk, S: DerivedState> Log<D, S> {

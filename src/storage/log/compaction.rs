@@ -20,6 +20,9 @@
 //! contiguous, and a file that has lost its end is detected.
 //!
 //! Old segments may be removed meanwhile. Their partial replacement is then discarded.
+//!
+//! Compaction takes I/O permits from the disk's scheduler, because other I/O slows an fsync severalfold. Pausing all of
+//! its work would cost throughput, and buffering its reads gains nothing.
 
 mod filter;
 

@@ -8,6 +8,10 @@
 //! At a roll, the runs end with the old segment. The new segment's batches wait in memory until it has its file and its
 //! backlog marker. Evenly loaded logs roll together, so their batches would otherwise fill the commit log, and all be
 //! written twice.
+//!
+//! Runs without a backlog marker would avoid that wait, but would need a new recovery path and format.
+//!
+//! On a volume, the logs change their route one after the other.
 
 use std::io;
 use std::rc::Rc;

@@ -8,11 +8,11 @@ use ringmain_io::local::{Permit, Semaphore};
 const BYTES_MAX: usize = 8 << 20;
 
 /// While the commit log is active, each byte counts this many times, because commit groups queue behind the writes in
-/// flight.
+/// flight. That leaves 2 MiB; both 1 and 4 MiB worsen small producers' p99.
 const WEIGHT_BESIDE_GROUPS: usize = 4;
 
 /// The commit log counts as idle once this many bytes have gone to segments since its last commit group. It writes one
-/// group a second even if all appends are large.
+/// group a second even if all appends are large. The higher limit that then applies helps bulk loads.
 const REST_BYTES: usize = 32 << 20;
 
 #[derive(Debug)]

@@ -7,6 +7,12 @@
 //! [`pages`] reads and caches, [`saving`] appends recent entries to the files, [`spilling`] does so when memory is short,
 //! and [`repair`] replaces an index that is found damaged.
 //!
+//! Entries are fsynced at a roll, at a close, and at a checkpoint that finds them far behind. A checkpoint waits for
+//! the indexes of earlier segments, because startup trusts them: it reads only their last two time entries.
+//!
+//! An index is rebuilt if a page is missing or out of order, a header contradicts it, or it ends far too early. Only
+//! `ringmain log verify` finds a wrong time entry that is in order.
+//!
 //! **Invariant:** a read begins or ends at an index entry only if the batch header at that position confirms it.
 
 pub(super) mod pages;
@@ -116,7 +122,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(known())
     }
 
-    /// Rebuilds a time index that ends before the timestamps of the segment's last batches. Returns whether it did.
+    /// Rebuilds a time index that ends before the timestamps of the segment's last batches. Returns whether it did. The
+    /// check is needed if the index puts the max timestamp before the last batch. Retention makes it, as does a look-up
+    /// by time for the last segment that it skips.
     pub(super) async fn confirm_max_timestamp(
         self: &Rc<Self>,
         segment: &Rc<Segment<D::File>>,

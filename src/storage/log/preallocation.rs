@@ -1,4 +1,6 @@
 //! Extends the active segment's file ahead of the writes, and gives that space back as the disk fills up.
+//!
+//! A segment with a backlog marker is not preallocated. A segment is trimmed when it is rolled or closed.
 
 use std::io;
 

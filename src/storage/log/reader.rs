@@ -186,9 +186,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     }
 
     /// Like [`read`](Self::read), for consumers: starts at the first batch that has records. Compaction leaves empty
-    /// batches, and some clients never advance past a response without a record. If only empty batches are visible, the
-    /// last one is returned, which advances the other clients to `visible_end`. With `may_load`, the result may be
-    /// [loading](ReadOutcome::is_loading).
+    /// batches, and some clients, such as kafkajs, never advance past a response without a record. If only empty
+    /// batches are visible, the last one is returned, which advances the other clients to `visible_end`. With
+    /// `may_load`, the result may be [loading](ReadOutcome::is_loading).
     pub async fn read_records(
         &self,
         offset: Offset,

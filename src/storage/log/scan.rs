@@ -75,6 +75,8 @@ pub struct Scanner<'a, F: DiskFile> {
 impl<'a, F: DiskFile> Scanner<'a, F> {
     const LOOK_BYTES: usize = 16 << 10;
     const WALK_BYTES: usize = 256 << 10;
+    /// Enough windows that a scan rarely waits for the disk. Readahead through glommio gains nothing, because it
+    /// submits only when idle.
     const WALK_AHEAD_MAX: usize = 4;
 
     /// Creates a scanner for reading a few headers.

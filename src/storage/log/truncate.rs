@@ -2,6 +2,9 @@
 //! describes, and the result of recovering them replaces its state in one step.
 //!
 //! Appends go to a new segment afterwards, so no position of a file ever holds two different batches.
+//!
+//! A cut below the high watermark or in a compaction gap copies the part that is kept, because consumers may still read
+//! the old file.
 
 mod staging;
 

@@ -2,6 +2,8 @@
 //!
 //! Most write-back is done [for all logs of a file together](by_file). The steps here are for a log that cannot wait
 //! for that.
+//!
+//! That applies before compaction, and before a truncation that must copy a segment. Each run then costs a read.
 
 mod by_file;
 

@@ -13,6 +13,10 @@
 //! accumulated. The partial last block stays pending, and in the commit log.
 //!
 //! A writer opens files only with one of its core's permits, which it holds until its write is flushed.
+//!
+//! The flush is a separate call, because the overlap speeds up single partitions. `RWF_DSYNC` would save a little CPU,
+//! but prevent the overlap. A direct write repeats the partial last block of the previous write. That makes ext4 use a
+//! kernel worker, but writing the block separately gains nothing.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -36,7 +40,8 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_io::local::Permit;
 use ringmain_io::scheduler::{Append, IoPermit};
 
-/// With relaxed flushing, smaller writes go to the page cache, which gathers them into whole blocks.
+/// With relaxed flushing, smaller writes go to the page cache, which gathers them into whole blocks. A direct write
+/// would repeat a whole block for each record. `pwrite` would save the kernel worker, but can block the core.
 const CACHED_BYTES_MAX: u64 = 2 * BLOCK;
 
 /// On a volume, all relaxed writes go to the page cache until a log's batches reach this size, and again once they fall

@@ -6,6 +6,13 @@
 //! | the disk is not overloaded, or is short of space | all; beside large appends or fetches, 8 MiB a second |
 //! | less than half of the reserve is free | only the node's oldest |
 //! | otherwise | those up to the last one with records of a deleted partition, or with expired records that are old or many |
+//!
+//! Write-back of all files begins after three seconds without overload. For a deleted topic's records it begins within
+//! two seconds, or within ten minutes after a restart or if those records were already written back. For expired
+//! records it begins after ten minutes, or after three seconds if over a quarter of the backlog has expired.
+//!
+//! If a partition of the oldest file cannot be written back while less than half of the reserve is free, write-back
+//! stops until there is space. A clean stop writes nothing back.
 
 mod pass;
 

@@ -1,5 +1,7 @@
 //! Sequential readers, which are recognized by their offsets, and how far ahead of them loads may go.
 //!
+//! Smaller ranges would also bound the waste, but would multiply fast readers' requests, and not help existing objects.
+//!
 //! **Invariant:** read-ahead is at most a fifth of what its reader has read since it last lost read-ahead to eviction.
 //! So at any read rate, and wherever the reader stops, read-ahead wastes no more than that.
 

@@ -1,5 +1,7 @@
 //! A consumer's read. A miss loads the requested data plus the consumer's read-ahead: part of a range for a slow
 //! consumer, and whole ranges, several at a time, for a fast one.
+//!
+//! A seek also downloads the start of its range, and a range with compaction gaps is loaded to its end.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,8 +1,11 @@
 //! `link reverse`. The cluster suite's `runbooks` has the whole round trip.
 
+use std::io::{BufRead, BufReader, Write};
+
 use serde_json::json;
 
 use super::*;
+use crate::runner;
 
 const REVERSE: &str = "link reverse l --yes";
 
@@ -70,6 +73,27 @@ fn local_settings_are_kept_and_offsets_of_other_groups_or_a_third_cluster_stop_i
     let described: Value =
         serde_json::from_str(&output(source, "topic describe t --json")).unwrap();
     assert_has(&described.to_string(), &["flush.messages", "\"7\""]);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_record_that_arrives_during_the_question_is_not_deleted() {
+    let pair = Pair::start(&["t"]);
+    pair.create("");
+    output(&pair.target, "link promote l --yes");
+    let mut command = runner::terminal_command(&pair.target.bootstrap(), "link reverse l");
+    let mut child = command.spawn().unwrap();
+    let (mut terminal, mut question) = (BufReader::new(child.stdout.take().unwrap()), Vec::new());
+    terminal.read_until(b'?', &mut question).unwrap();
+    assert_has(&String::from_utf8_lossy(&question), &["Delete 1 topic"]);
+
+    write(&pair.source, "t", &Batch::of(&["late"]));
+    child.stdin.as_mut().unwrap().write_all(b"y\n").unwrap();
+    let rest = runner::read_to_end(terminal);
+    runner::wait(&mut child, "link reverse");
+    let rest = String::from_utf8(rest.join().unwrap()).unwrap();
+    assert_has(&rest, &["have changed meanwhile"]);
+    assert_eq!(output(&pair.source, "consume t"), "late\n");
 }
 
 #[test]

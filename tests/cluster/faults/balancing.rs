@@ -3,9 +3,10 @@
 use serde_json::{Value, json};
 
 use super::{check_end_state, start_clients, wait_for_progress};
-use crate::harness::{Cluster, wait_equal, wait_until};
+use crate::harness::{Cluster, wait_equal, wait_for, wait_until};
 use crate::power::filesystem::is_unavailable;
 use crate::support::batch::Batch;
+use crate::support::calls::{self, code};
 use crate::support::skip;
 
 fn four_nodes(settings: &[(&str, &str)]) -> Cluster {
@@ -19,6 +20,19 @@ fn four_nodes(settings: &[(&str, &str)]) -> Cluster {
 
 fn balancing(cluster: &Cluster) -> Value {
     cluster[1].status()["balancing"].take()
+}
+
+/// A move can change the leader during the request. Like any idempotent producer, this then sends the batch to the new one.
+fn append_across_moves(cluster: &Cluster, topic: &str, batch: &Batch) -> i64 {
+    let response = wait_for("a leader's response", || {
+        let response = calls::produce(&mut cluster.leader(topic).wire(), topic, 0, batch.build());
+        match response.error_code {
+            code::NOT_LEADER_OR_FOLLOWER | code::REQUEST_TIMED_OUT => Err(response.error_code),
+            _ => Ok(response),
+        }
+    });
+    assert_eq!(response.error_code, 0, "{topic}: {response:?}");
+    response.base_offset
 }
 
 #[test]
@@ -84,8 +98,14 @@ fn clients_lose_nothing_while_a_filling_disk_is_relieved() {
         100 - 100 * bytes("free_bytes") / (bytes("total_bytes") - bytes("reserved_bytes"))
     };
     // More than the disk holds. The producer stays a little ahead of the limit, at any speed of the machine.
+    let producer = calls::init_producer_id(&mut cluster[1].wire(), 4)
+        .producer_id
+        .0;
     for number in 0..320 {
-        cluster.append(&topic(number), &Batch::sized(1, 900_000));
+        let sequence = (number / TOPICS) as i32;
+        let batch = Batch::sized(1, 900_000).producer(producer, 0, sequence);
+        let offset = append_across_moves(&cluster, &topic(number), &batch);
+        assert_eq!(offset, i64::from(sequence));
         if number % TOPICS == 0 {
             wait_until("the disk is relieved", || used_percent() < 84);
         }

@@ -101,7 +101,7 @@ fn a_small_commit_log_is_not_recycled_for_the_partitions_of_all_cores() {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "gate, release, alone"] // Behind other tests' writes, requests pile up and spread the node as saturated.
 fn slow_fsyncs_of_large_batches_spread_a_node() {
     if Command::new("strace").arg("-V").output().is_err() {
         return skip::unsupported(&skip::current_test(), "it needs strace");

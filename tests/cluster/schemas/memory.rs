@@ -61,7 +61,7 @@ fn many_large_registrations_at_once_wait_or_are_refused() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn what_can_never_fit_is_refused_and_deletions_free_memory() {
     let cluster = small_node(176 * MIB);
     let registry = cluster[1].registry();
@@ -81,7 +81,7 @@ fn what_can_never_fit_is_refused_and_deletions_free_memory() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn clients_that_read_slowly_give_way() {
     let cluster = small_node(176 * MIB);
     let registry = cluster[1].registry();

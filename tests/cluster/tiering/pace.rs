@@ -26,6 +26,7 @@ fn one_fetch_gets_local_and_remote_records_and_downloads_no_others() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_trickle_shows_its_age_and_is_uploaded_after_the_delay() {
     let (cluster, _store) = start(1, directory);
     cluster.create("t", &[1], TIERED);

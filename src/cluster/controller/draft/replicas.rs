@@ -1,5 +1,8 @@
 //! How a reassignment changes a partition's replicas: new replicas are added first, and old ones are removed when the
 //! new ones are in sync.
+//!
+//! Old replicas go once all added ones are in sync and the target meets `min.insync.replicas`. A lower replication
+//! factor needs the whole target in sync. A cancellation is a reassignment back.
 
 use super::{PartitionDraft, ReplicaChange};
 use crate::image::balancing::Automatic;

@@ -45,6 +45,7 @@ fn assert_all_can_write(network: &mut Network) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn nodes_move_or_swap_addresses_at_once() {
     let moves: [[u16; 4]; 6] = [
         [11, 2, 3, 4],

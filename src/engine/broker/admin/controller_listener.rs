@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use futures_lite::future::block_on;
 use kafka_protocol::messages::{self as api, ApiKey};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
@@ -62,9 +61,12 @@ pub struct ControllerRequest {
 }
 
 impl ControllerRequest {
-    /// Blocks until the response is ready. An error is the reason to close the connection.
-    #[inline(never)] // So that the handlers are compiled here, and not by the caller.
-    pub fn respond(&self, control: ControlHandle, node: ControllerNode) -> Result<Bytes, String> {
+    /// An error is the reason to close the connection.
+    pub async fn respond(
+        &self,
+        control: ControlHandle,
+        node: ControllerNode,
+    ) -> Result<Bytes, String> {
         let (admin, header) = (
             AdminAccess::on_controller_listener(control, node),
             &self.header,
@@ -94,7 +96,7 @@ impl ControllerRequest {
             context: &context(api),
             header,
         };
-        block_on(self.route_request(api, call))
+        self.route_request(api, call).await
     }
 
     async fn route_request(&self, key: ApiKey, call: AdminCall<'_>) -> Result<Bytes, String> {

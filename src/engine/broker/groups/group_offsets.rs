@@ -29,7 +29,8 @@ use ringmain_coordinator::messages::{
 use ringmain_coordinator::{GroupError, Reply, Request, Text};
 use ringmain_io::executor;
 
-/// For this long after a process pause, OffsetFetch waits for current metadata. Also the timeout of that wait.
+/// For this long after a process pause, OffsetFetch waits for current metadata. Also the timeout of that wait. Offsets
+/// are tied to their topics' ids, which may have changed during the pause.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 /// A coordinator's per-partition results, in request order.

@@ -10,6 +10,7 @@ use super::members::{nullable, owned};
 use crate::broker::Broker;
 use crate::broker::errors::{ResponseError, group_code, text};
 use crate::broker::metadata::operations_if;
+use ringmain_base::compact::SortCompact;
 use ringmain_coordinator::streams::messages::{
     DescribedStreamsGroup, DescribedStreamsMember, TaskOffset,
 };
@@ -99,7 +100,7 @@ fn pairs(all: &[(Text, Text)]) -> Vec<api::KeyValue> {
 fn topology(topology: &Topology) -> api::Topology {
     let names = |all: &[Text]| {
         let mut names = Vec::from_iter(all.iter().map(|it| TopicName(text(it))));
-        names.sort();
+        names.sort_compact();
         names
     };
     let internal = |all: &[InternalTopic]| {

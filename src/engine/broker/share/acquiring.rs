@@ -2,6 +2,8 @@
 //! notifications.
 //!
 //! A fetch that waits for `MinBytes` holds no locks: it measures until there is enough, and only then acquires.
+//!
+//! An oversized first batch is locked only once there is memory for it.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -1,4 +1,6 @@
 //! Decides which connection is closed when a listener is full. Pure: the time is an argument.
+//!
+//! It is one that has been silent for long, or else the oldest of the address with the most slots.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};

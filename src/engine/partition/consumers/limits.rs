@@ -8,6 +8,9 @@
 //!
 //! The exception is a first partition without records. Its owner leaves the grant unused, and the rounds restart with
 //! the next partition that has returned nothing.
+//!
+//! Dividing by the partitions' limits needs no size estimates. With one counter that all owners share, the nearest core
+//! would always win.
 
 use ringmain_base::ShardId;
 

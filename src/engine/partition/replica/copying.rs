@@ -165,7 +165,8 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Whether a batch of a fetch response may roll the segment by age. Compaction merges segments, so one response may
-    /// span `segment.ms` thousands of times, and rolling each time would make the copy wait for as many fsyncs.
+    /// span `segment.ms` thousands of times, and rolling each time would make the copy wait for as many fsyncs. So only
+    /// the first and the last batch may.
     pub(in crate::partition) fn age_check(
         &self,
         is_first_or_last: bool,

@@ -1,5 +1,8 @@
 //! A replica's leader epochs. Their file is written with checkpoints; recovery adds those of the batches that
 //! it scans.
+//!
+//! The file is also saved before a compaction or a move. A lost file is rebuilt from the batches, without the epochs in
+//! compaction gaps or before the log start.
 
 use std::io;
 
@@ -39,7 +42,7 @@ impl<D: Disk> Partition<D> {
     }
 
     /// Restores the high watermark of a replica without a role. Does nothing if the log has since been truncated below
-    /// `saved`.
+    /// `saved`. A truncation shows in that the preceding offset no longer has the saved epoch.
     pub(crate) fn restore_high_watermark(&self, saved: SavedOffset) {
         if saved.epoch_before != LeaderEpoch::UNKNOWN
             && self.epoch_before(saved.offset) == saved.epoch_before

@@ -56,7 +56,8 @@ impl<D: Disk> Partition<D> {
         is_new
     }
 
-    /// Serves a peer that has a gap. Returns `None` if this replica cannot currently tell whether it has the records.
+    /// Serves a peer that has a gap. Returns `None` if this replica cannot currently tell whether it has the records. A
+    /// peer responds only in the requester's leader epoch, and once its log has been compared with the leader's.
     pub async fn serve_gap(&self, request: GapRequest) -> Option<GapResponse> {
         let is_current = || request.leader_epoch == self.leader_epoch() && self.is_reconciled();
         if !is_current() {

@@ -1,5 +1,7 @@
 //! The share sessions of one node. Unlike a fetch session, one may be used from several connections, and so from
 //! several cores. It ends with the connection that opened it.
+//!
+//! They cannot belong to a core, because franz-go acknowledges on a second connection.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

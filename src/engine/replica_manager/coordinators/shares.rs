@@ -7,6 +7,7 @@ use super::{Condition, Hosted};
 use crate::replica_manager::coordinators::groups::Groups;
 use ringmain_coordinator::share::messages::Outcome;
 use ringmain_coordinator::{Decision, GroupCoordinator, GroupError, Text};
+use ringmain_io::local::OneshotReceiver;
 use ringmain_storage::log_manager::PartitionKey;
 
 impl GroupCoordinators {
@@ -21,28 +22,41 @@ impl GroupCoordinators {
     where
         F: FnOnce(&mut GroupCoordinator, &mut Decision) -> Outcome<T>,
     {
-        let started = self.share_host(key, may_write).map(|hosted| {
-            let (mut outcome, mut committed) = (Err(GroupError::NotAvailable), None);
-            self.decide(&hosted, |machine, _, _| {
-                let mut decision = Decision::default();
-                outcome = decide(machine, &mut decision);
-                let has_records = !decision.records.is_empty();
-                hosted.is_urgent.update(|it| it || has_records);
-                // Register before the write can begin, or this would also wait for the following write.
-                if has_records || hosted.is_writing.get() {
-                    committed = Some(hosted.outbox.borrow_mut().mark());
-                }
-                decided(decision)
-            });
-            (outcome, committed)
+        let (mut decide, mut outcome) = (Some(decide), Err(GroupError::NotAvailable));
+        let started = self.start_share_decision(key, may_write, &mut |machine, decision| {
+            if let Some(decide) = decide.take() {
+                outcome = decide(machine, decision);
+            }
         });
         async move {
-            let (outcome, committed) = started?;
-            if let Some(committed) = committed {
+            if let Some(committed) = started? {
                 committed.await.map_err(|_| GroupError::NotCoordinator)?;
             }
             outcome
         }
+    }
+
+    /// Returns the commit to wait for. This is not generic, so that the writers that it starts are compiled here, and
+    /// not by the crate `admin`.
+    fn start_share_decision(
+        &self,
+        key: PartitionKey,
+        may_write: bool,
+        decide: &mut dyn FnMut(&mut GroupCoordinator, &mut Decision),
+    ) -> Outcome<Option<OneshotReceiver<()>>> {
+        let (hosted, mut committed) = (self.share_host(key, may_write)?, None);
+        self.decide(&hosted, |machine, _, _| {
+            let mut decision = Decision::default();
+            decide(machine, &mut decision);
+            let has_records = !decision.records.is_empty();
+            hosted.is_urgent.update(|it| it || has_records);
+            // Register before the write can begin, or this would also wait for the following write.
+            if has_records || hosted.is_writing.get() {
+                committed = Some(hosted.outbox.borrow_mut().mark());
+            }
+            decided(decision)
+        });
+        Ok(committed)
     }
 
     fn share_host(&self, key: PartitionKey, may_write: bool) -> Outcome<Rc<Hosted<Groups>>> {

@@ -17,7 +17,8 @@ pub fn coordinator_of<'a>(
     topic.partition(partition_of_group(transactional_id, topic.partitions.len()))
 }
 
-/// Runs on the partitions' leader, with the coordinator epoch of the producer's last marker in each partition.
+/// Runs on the partitions' leader, with the coordinator epoch of the producer's last marker in each partition. A
+/// coordinator is not asked if one of those markers came from a newer coordinator.
 pub fn check_marker_epochs(
     coordinator: &PartitionImage,
     epochs: &[i32],

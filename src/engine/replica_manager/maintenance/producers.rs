@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::cmp::Reverse;
 use std::rc::Rc;
 
+use ringmain_base::compact::SortCompact;
 use ringmain_base::log::warn;
 
 use crate::partition::Partition;
@@ -95,7 +96,7 @@ impl ReplicaManager {
                 break;
             }
             // Evict half of a partition's producers at a time, so that the newest of each partition are evicted last.
-            online.sort_by_cached_key(|(_, it)| Reverse(it.producer_count()));
+            online.sort_compact_by_key(|(_, it)| Reverse(it.producer_count()));
             for (_, partition) in &online {
                 let share = partition.producer_count().div_ceil(2).min(count - target);
                 count -= partition.evict_recovered_producers(share, now, idle_ms);

@@ -1,5 +1,9 @@
 //! The periodic round over a core's replicas: ISR changes for leaders, fetchers and log starts for followers. It skips
 //! idle replicas until they change.
+//!
+//! A leader is idle once its ISR is current, no request waits, and no replica could join. A follower is idle once it is
+//! in sync and flushed. All replicas get ticks when the brokers change, a leader falls silent, or the quorum is
+//! missing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

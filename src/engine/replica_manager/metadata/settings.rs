@@ -1,6 +1,9 @@
 //! Applies a core's settings to its running storage.
 
+use std::sync::{Arc, Mutex};
+
 use ringmain_base::log::error;
+use ringmain_base::sync::lock;
 
 use crate::replica_manager::ReplicaManager;
 use ringmain_cluster::MetadataImage;
@@ -50,6 +53,30 @@ impl ReplicaManager {
             }
         }
         self.follow_budgets(former_budgets).await;
+    }
+}
+
+/// [`broker_config`] for callers that need it often. It parses the settings again only when they have changed.
+#[derive(Debug)]
+pub struct EffectiveConfig {
+    file: Arc<BrokerConfig>,
+    last: Mutex<Option<Arc<BrokerConfig>>>,
+}
+
+impl EffectiveConfig {
+    pub fn new(file: Arc<BrokerConfig>) -> Self {
+        let last = Mutex::default();
+        Self { file, last }
+    }
+
+    /// `None` if the settings conflict.
+    pub fn at(&self, image: &MetadataImage) -> Option<Arc<BrokerConfig>> {
+        let (settings, last) = (broker_settings(image, &self.file), lock(&self.last).clone());
+        last.filter(|it| it.settings == settings).or_else(|| {
+            let config = Arc::new(broker_config(image, &self.file).ok()?);
+            *lock(&self.last) = Some(Arc::clone(&config));
+            Some(config)
+        })
     }
 }
 

@@ -1,4 +1,8 @@
 //! Cleans up after deletions that a shutdown or crash interrupted, before the shards start.
+//!
+//! A replica's folder on another disk than the map names is an outdated copy, and is renamed to `-stray`. If it is the
+//! only folder, it may have been moved by hand, and startup is refused. The exception is a replicated partition for
+//! which the named directory has recorded no segment: a crash can lose such a new folder, so recovery creates it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -3,6 +3,10 @@
 //! A batch is validated and appended when its call starts. A batch that would stall the core goes to a worker thread
 //! instead, as does a batch with a schema id that the registry must check. **Invariant:** later batches of that
 //! partition queue behind it, so the partition's order is kept.
+//!
+//! Ordinary batches stay on the executor, because handing them over would break up commit groups. It validates up to 2
+//! MiB of records, or 10 ms of gzip. The time limit is needed because a size limit low enough for crafted gzip streams
+//! costs a third of the throughput.
 
 use std::cell::{LazyCell, RefCell};
 use std::collections::{HashMap, VecDeque};

@@ -18,7 +18,9 @@ use ringmain_cluster::reports::QuorumContact;
 /// How often a core adds a peer to the node's contacts.
 const SHARING_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The peer contacts of all cores, because a connection need not be on the core that owns its partitions.
+/// The peer contacts of all cores, because a connection need not be on the core that owns its partitions. One lock
+/// suffices, because a core writes twice a second per peer and reads are rare. Broadcasts would grow with the square of
+/// the core count.
 pub(crate) type NodeContacts = Arc<Mutex<cut_off::Contacts>>;
 
 /// Written by the quorum thread. It holds a timestamp and not a status, so it also expires while that thread or the

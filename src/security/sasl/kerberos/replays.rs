@@ -1,5 +1,7 @@
 //! The Kerberos replay cache. It is process-wide, because several listeners may have the same principal, and it must
 //! survive a reload. It is on disk, because it must also survive a restart.
+//!
+//! It moves to memory when that disk is full, so that an administrator can still log in.
 
 use std::io;
 use std::path::{Path, PathBuf};

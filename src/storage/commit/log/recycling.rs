@@ -1,5 +1,8 @@
 //! Releases the full files of a commit log for reuse. The participating logs write their entries to their segments, and
 //! a checkpoint records the release.
+//!
+//! Segments are fsynced individually. `syncfs` is faster, but delays commit groups and waits for other programs'
+//! writes.
 
 use std::collections::HashSet;
 use std::io;

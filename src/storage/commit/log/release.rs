@@ -2,6 +2,10 @@
 //! and how long commits wait for them. It does no I/O and reads no clock; [`recycling`](super::recycling) follows it.
 //!
 //! A parameter named `files` is the amount committed since the release became necessary, in units of files.
+//!
+//! If two files took over a second to fill, or the disk is a volume, a release is *spread out*: its fsyncs are
+//! distributed over the time in which the other two files fill. If commits would fill those long before the release
+//! ends, each commit group is delayed a little, so that no append waits for the whole release.
 
 use std::time::Duration;
 

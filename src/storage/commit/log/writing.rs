@@ -12,6 +12,14 @@
 //!
 //! No header reports the last group as flushed, so damage to it would look like a torn write. An idle lane therefore
 //! writes one **seal**: a group without entries. The next group does not wait for the seal.
+//!
+//! A group is one `RWF_DSYNC` write where the file system honours that flag, so its fsync starts without waiting for
+//! the core. Forming a group copies and checksums its batches: direct writes need aligned memory, and avoiding either
+//! step needs a new format. With 16 KiB batches, the copy takes 10 % of the CPU time and the checksum 4 %.
+//!
+//! Groups do not linger, except on a volume or for a release. Waiting for more batches puts all clients on one fsync,
+//! so that CPU and disk alternate. Spacing groups 0.5 or 1 ms apart costs CPU. A delay of 2 ms saves an ordinary
+//! application a fifth of the CPU, but slows every acknowledgement.
 
 use std::collections::VecDeque;
 use std::io;
@@ -32,13 +40,15 @@ use ringmain_io::scheduler::Append;
 
 /// If nothing arrived during the last flush, the writer yields to all runnable tasks this many times before it forms a
 /// group. The clients that were just acknowledged send their next batches within tens of microseconds. Without
-/// yielding, the first few would get a group of their own, and the others would wait for its flush.
+/// yielding, the first few would get a group of their own, and the others would wait for its flush. Always yielding
+/// gains 6 to 8 % where clients share the CPUs, and loses 11 % on a dedicated core.
 const GATHERING_YIELDS: usize = 2;
 
-/// The number of a lane's groups that may be written concurrently.
+/// The number of a lane's groups that may be written concurrently. The overlap lets the CPU work while the disk writes.
 const IN_FLIGHT_MAX: usize = 4;
 
 /// A concurrent group starts once 1/N of the maximum group size is waiting. Smaller groups would only add fsyncs.
+/// Overlapping two small groups gains no throughput; at a fixed rate it saves 6 % of p50, but writes a fifth more.
 const FURTHER_GROUP_PART: usize = 4;
 
 #[derive(Default)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use ringmain_base::compact::SortCompact;
 use ringmain_base::{LeaderEpoch, NodeId, PartitionIndex, PartitionKey, TopicId};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::controller::validate_topic_name;
@@ -51,7 +52,7 @@ impl Folders {
             let names = names.map_err(|error| io_error("list", dir, error).to_string())?;
             all.extend(names.iter().filter_map(|it| Folder::read(index, dir, it)));
         }
-        all.sort_by_key(|it| it.id.is_none());
+        all.sort_compact_by_key(|it| it.id.is_none());
         let mut ids = BTreeMap::new();
         for topic in image.iter().flat_map(|it| it.topics()) {
             ids.insert(topic.name.to_string(), topic.id);
