@@ -2,7 +2,6 @@
 //! measures a broker's load for it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::time::sleep;
 
@@ -16,7 +15,6 @@ use ringmain_cluster::plane::Event;
 use ringmain_cluster::planner::relieve_within;
 use ringmain_cluster::{ControlHandle, MetadataImage};
 use ringmain_config::rebalance::{Mode, RebalanceConfig};
-use ringmain_config::{BrokerConfig, Entries, TopicConfig};
 use ringmain_io::tasks::{spawn, spawn_blocking};
 use ringmain_placement::log_dirs::{DirIndex, LogDirs};
 use ringmain_status::AdminState;
@@ -78,24 +76,25 @@ impl LoadMonitor {
 
     fn measure(&self, reporter: &mut Reporter) -> Option<LoadReport> {
         let (config, image, now) = (self.state.config()?, self.state.image(), monotonic_now());
-        let dirs = self.dirs.loads(&config);
         let may_move = image.balancing_mode() != Mode::Off && !config.rebalance.is_paused;
         if !may_move {
             self.dirs.moves.cancel_automatic();
         }
-        if !reporter.is_due(now, &dirs, &config.rebalance) {
+        if !reporter.is_due(now, &self.dirs.loads(&config), &config.rebalance) {
             return None;
         }
+        let is_moving = || !self.dirs.moves.all().is_empty();
+        // In this order, a replica that leaves a directory meanwhile is seen there, as moving or as released.
         let measured = LoadReport {
-            dirs,
             replicas: self.replicas()?,
-            has_disk_moves: false,
+            has_disk_moves: is_moving(),
+            dirs: self.dirs.loads(&config),
         };
-        let mut report = reporter.report(now, measured, deletion_delay(&config));
-        if may_move && self.dirs.moves.all().is_empty() {
+        let mut report = reporter.report(now, measured);
+        if may_move && !report.has_disk_moves {
             self.relieve_disks(&report, &image, &config.rebalance);
         }
-        report.has_disk_moves = !self.dirs.moves.all().is_empty();
+        report.has_disk_moves |= is_moving();
         Some(report)
     }
 
@@ -152,9 +151,4 @@ impl LoadMonitor {
             self.dirs.moves.mark_automatic(replica.key, rate);
         }
     }
-}
-
-fn deletion_delay(config: &BrokerConfig) -> Duration {
-    let defaults = TopicConfig::from_overrides(&config.topic_defaults, &Entries::new());
-    Duration::from_millis(defaults.file_delete_delay_ms)
 }

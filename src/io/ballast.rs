@@ -197,7 +197,7 @@ mod tests {
             let space = Space {
                 total_bytes: 1 << 30,
                 free_bytes: free << 20,
-                reserved_bytes: 0,
+                ..Space::default()
             };
             assert_eq!(
                 adjusted(held << 20, space, need) >> 20,

@@ -41,13 +41,15 @@ pub enum OpenMode {
 }
 
 /// A file system's capacity and free space.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {
     pub total_bytes: u64,
     /// The space available to an unprivileged user.
     pub free_bytes: u64,
     /// The space that is neither used nor available.
     pub reserved_bytes: u64,
+    /// The size of the removed files that a [`Disk`] was still freeing in the background just before.
+    pub freeing_bytes: u64,
 }
 
 impl Space {
@@ -57,6 +59,7 @@ impl Space {
         Ok(Self {
             total_bytes: found.f_blocks.saturating_mul(found.f_frsize),
             free_bytes: found.f_bavail.saturating_mul(found.f_frsize),
+            freeing_bytes: 0,
             reserved_bytes: (found.f_bfree.saturating_sub(found.f_bavail))
                 .saturating_mul(found.f_frsize),
         })

@@ -51,11 +51,7 @@ impl Disk for ReadingDisk {
     }
 
     async fn space(&self, _: &Path) -> io::Result<Space> {
-        Ok(Space {
-            total_bytes: 0,
-            free_bytes: 0,
-            reserved_bytes: 0,
-        })
+        Ok(Space::default())
     }
 
     async fn create_dir_all(&self, _: &Path) -> io::Result<()> {

@@ -95,8 +95,11 @@ impl RealDisk {
     }
 
     fn free(&self, file: Removed) -> Result<(), Removed> {
-        let thread = self.device().map_or(&removed::THREAD, |it| &it.free_space);
-        file.free(thread, self.scheduler())
+        file.free(self.free_space_thread(), self.scheduler())
+    }
+
+    fn free_space_thread(&self) -> &FreeSpaceThread {
+        self.device().map_or(&removed::THREAD, |it| &it.free_space)
     }
 
     async fn open_descriptor(&self, path: &Path, flags: OFlags) -> io::Result<Arc<Descriptor>> {
@@ -160,9 +163,13 @@ impl Disk for RealDisk {
     }
 
     async fn space(&self, path: &Path) -> io::Result<Space> {
-        let path = path.to_owned();
+        let (path, freeing_bytes) = (path.to_owned(), self.free_space_thread().queued_bytes());
         self.blocking(Kind::Lookup, move || {
-            Space::of(&path).map_err(|error| with_path(&path, error))
+            let space = Space::of(&path).map_err(|error| with_path(&path, error))?;
+            Ok(Space {
+                freeing_bytes,
+                ..space
+            })
         })
         .await
     }

@@ -503,7 +503,7 @@ impl Disk for SimDisk {
         Ok(Space {
             total_bytes: u64::MAX,
             free_bytes: self.lock().free_bytes,
-            reserved_bytes: 0,
+            ..Space::default()
         })
     }
 

@@ -18,6 +18,8 @@ pub struct DirDetails {
     pub reserved_bytes: u64,
     /// The broker refuses appends when less than about this is free.
     pub append_reserve_bytes: u64,
+    /// The used space that will be free without a move, such as that of removed replicas.
+    pub released_bytes: u64,
     /// Why the directory is offline.
     pub failure: Option<String>,
     /// Includes offline replicas.

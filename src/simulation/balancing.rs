@@ -54,8 +54,7 @@ impl Broker {
         self.spawn(async move |this| {
             let mut reporter = Reporter::default();
             while !this.is_closing.get() {
-                let report =
-                    reporter.report(this.world.clock.now(), this.measure(&plan), Duration::ZERO);
+                let report = reporter.report(this.world.clock.now(), this.measure(&plan));
                 this.handle(Event::Load(report));
                 this.process
                     .sleep(config.interval().as_millis() as u64)

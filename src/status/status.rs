@@ -262,6 +262,7 @@ mod tests {
         response["disks"][0]["volume"] = Value::Null;
         response["disks"][0]["reserved_bytes"] = json!(0);
         response["disks"][0]["append_reserve_bytes"] = json!(0);
+        response["disks"][0]["released_bytes"] = json!(0);
         response["cluster"]["balancing"] = Value::Null;
         response["cluster"]["short_internal_topics"] = json!([]);
         assert_eq!(json!(status), response);

@@ -1,6 +1,8 @@
 //! `topic move`, `cluster replace`, leader racks, and what the cluster says of its automatic moves. `faults::balancing`
 //! runs those under load.
 
+use std::time::Duration;
+
 use serde_json::json;
 
 use crate::harness::background::Background;
@@ -265,4 +267,51 @@ fn new_replicas_avoid_a_nearly_full_disk_and_a_rebalance_does_not_fill_a_small_o
     wait_equal("the replicas that need it", 3, || cluster.replica_count(3));
     cluster[3].free_disk();
     wait_until("the flag is cleared", || !cluster.up().any(is_flagged));
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn no_replica_leaves_a_nearly_full_disk_for_files_that_await_deletion() {
+    const TOPICS: usize = 12;
+    const REPLICA_BYTES: u64 = 10 * 900_000;
+    if is_unavailable(&skip::current_test(), false) {
+        return;
+    }
+    // On a fuller disk, the files would be deleted without their delay.
+    let settings = [
+        FAST,
+        ("ringmain.rebalance.disk.max.percent", "60"),
+        ("ringmain.rebalance.throttled.rate", "52428800"),
+    ];
+    let mut cluster = Cluster::configure(2, None, &settings);
+    (cluster.nodes.iter_mut()).for_each(|it| it.mount_disk(512 << 20));
+    cluster.revive();
+    for topic in (0..TOPICS).map(|it| format!("t-{it}")) {
+        cluster.create(&topic, &[2], &[("file.delete.delay.ms", "3600000")]);
+        (0..10).for_each(|_| _ = cluster.append(&topic, &Batch::sized(1, 900_000)));
+    }
+    // A clean stop writes all records to their segments.
+    cluster[2].stop();
+    cluster.revive();
+    let (used, usable) = cluster[2].disk_use();
+    cluster[2].take_space(usable * 63 / 100 - used);
+    let needed = (usable * 13 / 100).div_ceil(REPLICA_BYTES) as usize;
+    let released = || cluster[2].disk_status()["released_bytes"].as_u64().unwrap();
+    wait_until("the relief", || released() >= needed as u64 * REPLICA_BYTES);
+    // The disk stays nearly full, for a dozen reports.
+    std::thread::sleep(Duration::from_millis(2_500));
+    cluster.wait_reassigned();
+    let moved = TOPICS - cluster.replica_count(2);
+    assert!(
+        (needed..=needed + 1).contains(&moved),
+        "{moved} of {needed}"
+    );
+    assert_eq!(
+        cluster.json("cluster rebalance --dry-run")["moves"],
+        json!([])
+    );
+
+    cluster.run("cluster reassignments --pause");
+    cluster[2].fill_disk();
+    wait_equal("the released bytes after their deletion", 0, released);
 }

@@ -141,10 +141,12 @@ fn takes_replicas(dir: &DescribedDir) -> bool {
 }
 
 fn dir_of(dir: &DescribedDir) -> Dir {
-    let reserved_bytes = dir.details.as_ref().map_or(0, |it| it.reserved_bytes);
+    let details = dir.details.clone().unwrap_or_default();
     let space = dir.total_bytes.zip(dir.usable_bytes);
-    let known =
-        space.map(|(total, free)| Dir::new(total, reserved_bytes, free, takes_replicas(dir)));
+    let known = space.map(|(total, free)| Dir {
+        released_bytes: details.released_bytes,
+        ..Dir::new(total, details.reserved_bytes, free, takes_replicas(dir))
+    });
     known.unwrap_or_default()
 }
 

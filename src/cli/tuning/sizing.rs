@@ -245,7 +245,7 @@ mod tests {
             space: Some(Space {
                 total_bytes: 2048 * GIB,
                 free_bytes: 2000 * GIB,
-                reserved_bytes: 0,
+                ..Space::default()
             }),
             commit_logs: Vec::new(),
             not_durable: Vec::new(),
@@ -373,7 +373,7 @@ mod tests {
                 space: Some(Space {
                     total_bytes: total * MIB,
                     free_bytes: free * MIB,
-                    reserved_bytes: 0,
+                    ..Space::default()
                 }),
                 commit_logs: logs.iter().map(|it| it * MIB).collect(),
                 ..server()

@@ -42,8 +42,6 @@ pub struct Reporter {
     /// The time and the directories of the last report.
     last: Option<(Duration, Vec<Dir>)>,
     totals: BTreeMap<PartitionKey, ReplicaLoad>,
-    /// The replicas that have left a directory, each with the time until which its files may remain.
-    released: Vec<(ReplicaLoad, Duration)>,
 }
 
 impl Reporter {
@@ -61,34 +59,19 @@ impl Reporter {
             || former.iter().zip(dirs).any(has_changed)
     }
 
-    /// Replaces the totals in `report` by rates. `deletion_delay` is how long a removed replica keeps its files.
-    pub fn report(
-        &mut self,
-        now: Duration,
-        mut report: LoadReport,
-        deletion_delay: Duration,
-    ) -> LoadReport {
+    /// Replaces the totals in `report` by rates.
+    pub fn report(&mut self, now: Duration, mut report: LoadReport) -> LoadReport {
         let since = self.last.replace((now, report.dirs.clone()));
         let elapsed_ms = since.map_or(0, |it| now.saturating_sub(it.0).as_millis() as u64);
         let totals = report.replicas.iter().map(|it| (it.key, *it)).collect();
-        let mut former = std::mem::replace(&mut self.totals, totals);
+        let former = std::mem::replace(&mut self.totals, totals);
         for replica in &mut report.replicas {
             let old = former.get(&replica.key).copied().unwrap_or(*replica);
-            if old.dir == replica.dir {
-                former.remove(&replica.key);
-            }
             let rate = |old: u64, new: u64| {
                 new.saturating_sub(old).saturating_mul(1_000) / elapsed_ms.max(1)
             };
             replica.written = rate(old.written, replica.written);
             replica.read = rate(old.read, replica.read);
-        }
-        self.released.retain(|it| now <= it.1);
-        (self.released).extend(former.into_values().map(|it| (it, now + deletion_delay)));
-        for (replica, _) in &self.released {
-            if let Some(dir) = report.dirs.get_mut(usize::from(replica.dir)) {
-                dir.released_bytes = dir.released_bytes.saturating_add(replica.size_bytes);
-            }
         }
         report
     }

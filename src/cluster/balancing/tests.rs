@@ -598,7 +598,7 @@ fn a_partition_without_a_replica_in_its_leader_racks_is_copied_only_in_continuou
 }
 
 #[test]
-fn a_report_has_rates_and_the_files_of_removed_replicas() {
+fn a_report_has_rates() {
     let replica = |partition, written| ReplicaLoad {
         key: key(partition),
         dir: 0,
@@ -613,15 +613,12 @@ fn a_report_has_rates_and_the_files_of_removed_replicas() {
             replicas: replicas.to_vec(),
             has_disk_moves: false,
         };
-        let report = reporter.report(Duration::from_secs(seconds), measured, MINUTE);
-        (report.replicas[0], report.dirs[0].released_bytes)
+        let report = reporter.report(Duration::from_secs(seconds), measured);
+        report.replicas[0]
     };
-    assert_eq!(
-        report(0, &[replica(0, 500), replica(1, 0)]),
-        (replica(0, 0), 0)
-    );
-    assert_eq!(report(10, &[replica(0, 1_500)]), (replica(0, 100), GB));
-    assert_eq!(report(71, &[replica(0, 1_500)]), (replica(0, 0), 0));
+    assert_eq!(report(0, &[replica(0, 500), replica(1, 0)]), replica(0, 0));
+    assert_eq!(report(10, &[replica(0, 1_500)]), replica(0, 100));
+    assert_eq!(report(71, &[replica(0, 1_500)]), replica(0, 0));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use ringmain_config::rebalance::DiskLimits;
 pub struct Dir {
     pub total_bytes: u64,
     pub used_bytes: u64,
-    /// The part of `used_bytes` that removed replicas may still take.
+    /// The part of `used_bytes` that will be free without a move, such as that of removed replicas.
     pub released_bytes: u64,
     /// False if it is cordoned or has failed.
     pub takes_replicas: bool,

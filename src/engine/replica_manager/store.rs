@@ -31,6 +31,7 @@ use ringmain_io::executor;
 use ringmain_io::local::Gate;
 use ringmain_io::shard_disk::ShardDisk;
 use ringmain_observability::snapshot::DiskSpace;
+use ringmain_placement::log_dirs::releases::Releases;
 use ringmain_placement::log_dirs::{DirIndex, DirSpace, LogDirs};
 use ringmain_storage::CoreStorage;
 use ringmain_storage::backlog::BacklogSetup;
@@ -54,6 +55,7 @@ pub struct Store {
     /// `None` with one data directory.
     pub(super) device: Option<Arc<Device>>,
     pub(super) pending_deletions: PendingDeletions,
+    pub(super) releases: Arc<Releases>,
     /// Open while the disk does not respond.
     pub(super) stalled: Gate,
     /// Opens when the shard has dropped the log store's partitions.
@@ -116,6 +118,7 @@ impl Store {
             logs,
             device: dirs.device(dir),
             pending_deletions: PendingDeletions::default(),
+            releases: Arc::clone(&dirs.get(dir).releases),
             stalled: Gate::closed(),
             failed: Gate::closed(),
             postponed: Postponed::new(Arc::clone(&dirs.get(dir).late_changes)),
@@ -159,12 +162,14 @@ impl Store {
     }
 
     async fn space(&self) -> Option<DirSpace> {
+        let unlinked = self.releases.unlinked();
         let space = self.disk().space(&self.path).await.ok()?;
         Some(DirSpace {
             total_bytes: space.total_bytes,
             reserved_bytes: space.reserved_bytes,
             free_bytes: space.free_bytes,
             is_full: self.storage.is_full(),
+            freed: unlinked.except(space.freeing_bytes),
         })
     }
 

@@ -18,7 +18,7 @@ use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -67,14 +67,18 @@ pub(crate) struct FreeSpaceThread(OnceLock<Option<Queue>>);
 struct Queue {
     sender: SyncSender<(Removed, Scheduler)>,
     len: Arc<AtomicUsize>,
+    /// Includes the file that is being freed.
+    bytes: Arc<AtomicU64>,
 }
 
 impl Queue {
     fn push(&self, file: Removed, scheduler: Scheduler) -> Result<(), Removed> {
         self.len.fetch_add(1, Relaxed);
+        self.bytes.fetch_add(file.size_bytes, Relaxed);
         self.sender.try_send((file, scheduler)).map_err(|refused| {
             self.len.fetch_sub(1, Relaxed);
             let (TrySendError::Full((file, _)) | TrySendError::Disconnected((file, _))) = refused;
+            self.bytes.fetch_sub(file.size_bytes, Relaxed);
             file
         })
     }
@@ -85,12 +89,19 @@ impl FreeSpaceThread {
         Self(OnceLock::new())
     }
 
+    /// The size of the files whose space is not yet free.
+    pub(super) fn queued_bytes(&self) -> u64 {
+        let queue = self.0.get().and_then(Option::as_ref);
+        queue.map_or(0, |it| it.bytes.load(Relaxed))
+    }
+
     fn queue(&self) -> Option<&Queue> {
         let start = || {
             let (sender, receiver) = sync_channel(REMOVED_FILES_MAX);
             let queue = Queue {
                 sender,
                 len: Arc::default(),
+                bytes: Arc::default(),
             };
             let own = queue.clone();
             let thread = thread::Builder::new().name("free-space".into());
@@ -105,6 +116,7 @@ impl FreeSpaceThread {
 #[derive(Debug)]
 pub struct Removed {
     file: File,
+    size_bytes: u64,
 }
 
 impl Removed {
@@ -119,7 +131,8 @@ impl Removed {
         }
         let file = File::options().write(true).open(path);
         let file = file.or_else(|_| File::open(path)).ok()?;
-        Some(Self { file })
+        let size_bytes = metadata.len();
+        Some(Self { file, size_bytes })
     }
 
     /// Queues the file so that its space is freed in the background.
@@ -188,6 +201,7 @@ fn free_all(removed: &Receiver<(Removed, Scheduler)>, queue: &Queue) {
     let mut unsynced_bytes = 0;
     for (file, scheduler) in removed {
         queue.len.fetch_sub(1, Relaxed);
+        let size_bytes = file.size_bytes;
         match (!file.is_linked()).then(|| file.is_in_use()) {
             Some(Ok(true)) => {
                 thread::sleep(RECHECK_INTERVAL);
@@ -202,8 +216,9 @@ fn free_all(removed: &Receiver<(Removed, Scheduler)>, queue: &Queue) {
                 let account = scheduler.account(IoClass::Deletion, &is_urgent);
                 let _ = file.shrink_and_close(&account, is_urgent, &mut unsynced_bytes);
             }
-            None | Some(Err(_)) => {}
+            None | Some(Err(_)) => drop(file),
         }
+        queue.bytes.fetch_sub(size_bytes, Relaxed);
     }
 }
 
@@ -223,6 +238,26 @@ mod tests {
         assert_eq!(next_size(1 << 20, 0, false), None);
         assert_eq!(next_size(1 << 20, IDLE_STEP_BYTES, false), Some(0));
         assert_eq!(next_size(0, 2 * IDLE_STEP_BYTES, false), None);
+    }
+
+    #[test]
+    fn a_removed_file_counts_until_its_last_reader_has_gone() {
+        let (dir, thread) = (crate::test_dir(), FreeSpaceThread::new());
+        let path = dir.path().join("0.log");
+        std::fs::write(&path, vec![7; 1 << 20]).unwrap();
+        let (reader, removed) = (File::open(&path).unwrap(), Removed::open(&path).unwrap());
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(thread.queued_bytes(), 0);
+        removed.free(&thread, Scheduler::fixed(None)).unwrap();
+        thread::sleep(3 * RECHECK_INTERVAL);
+        // It counts twice while it returns to the queue.
+        assert!([1 << 20, 2 << 20].contains(&thread.queued_bytes()));
+        drop(reader);
+        let started = std::time::Instant::now();
+        while thread.queued_bytes() > 0 {
+            assert!(started.elapsed() < Duration::from_secs(60));
+            thread::sleep(RECHECK_INTERVAL);
+        }
     }
 
     #[test]

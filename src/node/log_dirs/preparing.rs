@@ -201,7 +201,7 @@ impl HeldDirs {
                         total_bytes: it.total_bytes,
                         free_bytes: it.free_bytes,
                         reserved_bytes: it.reserved_bytes,
-                        is_full: false,
+                        ..DirSpace::default()
                     }),
             );
             dir

@@ -14,16 +14,18 @@ impl LogDir {
     pub(super) fn load(&self, config: &BrokerConfig) -> Dir {
         let space = self.space().filter(|_| self.failure().is_none());
         let is_open = !config.disks.cordoned.contains(&self.path);
-        let load =
-            space.map(|it| Dir::new(it.total_bytes, it.reserved_bytes, it.free_bytes, is_open));
+        let load = space.map(|it| Dir {
+            released_bytes: self.releases.since(it.freed),
+            ..Dir::new(it.total_bytes, it.reserved_bytes, it.free_bytes, is_open)
+        });
         load.unwrap_or_default()
     }
 }
 
 impl LogDirs {
-    /// In the order of the directories. `config` has the effective settings.
+    /// By [`DirIndex`](super::DirIndex), so forgotten directories are included. `config` has the effective settings.
     pub fn loads(&self, config: &BrokerConfig) -> Vec<Dir> {
-        self.iter().map(|(_, dir)| dir.load(config)).collect()
+        Vec::from_iter(self.dirs.iter().map(|dir| dir.latest().load(config)))
     }
 
     /// In the order of the directories. `config` has the effective settings.
@@ -42,6 +44,7 @@ impl LogDirs {
                     is_cordoned: cordoned.contains(&dir.path),
                     is_full: dir.space().is_some_and(|it| it.is_full),
                     reserved_bytes: dir.space().map_or(0, |it| it.reserved_bytes),
+                    released_bytes: dir.load(config).released_bytes,
                     failure: dir.failure().map(str::to_owned),
                     ..DirDetails::default()
                 },

@@ -153,10 +153,11 @@ impl LogDirs {
 mod tests {
     use std::sync::Arc;
 
-    use super::super::{ReplicaDirs, file};
+    use super::super::{DirSpace, ReplicaDirs, file};
     use super::*;
     use ringmain_base::{ShardId, TopicId};
     use ringmain_cluster::store::RealFiles;
+    use ringmain_config::{BrokerConfig, BrokerSettings};
 
     fn dir(id: &str, has_metadata: bool) -> LogDir {
         let path = format!("/{id}").into();
@@ -205,6 +206,17 @@ mod tests {
         dirs.forget_dir(DirIndex(1)).unwrap();
         assert_eq!(stored(), (2, "a-c".to_owned()));
         assert!(!dirs.has_failures());
+        // A report names a replica's directory by its index.
+        dirs.get(DirIndex(2)).set_space(Some(DirSpace {
+            total_bytes: 9,
+            ..DirSpace::default()
+        }));
+        let settings = BrokerSettings::from_static(Default::default());
+        let loads = dirs.loads(&BrokerConfig::from_settings(settings).unwrap());
+        assert_eq!(
+            Vec::from_iter(loads.iter().map(|it| it.total_bytes)),
+            [0, 0, 9]
+        );
 
         dirs.replace(DirIndex(1), dir("d", false));
         dirs.update(|it| it.set(key(1), DirIndex(1))).unwrap();

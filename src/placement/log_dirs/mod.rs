@@ -5,7 +5,8 @@
 //!
 //! In reading order: [`binding`] (cores to directories), [`replicas`] (the map, and placement), [`file`] (the map on
 //! disk), [`survey`] (the configured directories against the known ones), [`moves`] (of replicas between directories),
-//! [`assignment`] (what has changed), [`failure`], [`details`] (for operators). All but [`LogDirs::update`] is pure.
+//! [`assignment`] (what has changed), [`releases`] (space that will be free), [`failure`], [`details`] (for operators).
+//! All but [`LogDirs::update`] is pure.
 //!
 //! **Invariant:** the map is durable before a replica's folder is created. It reaches a shard no later than the
 //! metadata image that adds the replica, unless its disk is full: the replica then stays unopened until the map is
@@ -20,6 +21,7 @@ mod details;
 pub mod failure;
 pub mod file;
 pub mod moves;
+pub mod releases;
 pub(crate) mod replicas;
 pub mod survey;
 
@@ -36,6 +38,7 @@ use tokio::sync::Notify;
 use super::pools::CoreLayout;
 use file::{KnownDir, MapWrite, StoredDirs, Written};
 use moves::DirMoves;
+use releases::{Freed, Releases};
 use replicas::Candidate;
 pub use replicas::ReplicaDirs;
 use ringmain_base::placement::shard_of;
@@ -68,6 +71,7 @@ pub struct DirSpace {
     pub reserved_bytes: u64,
     /// Only the reserve is free, so appends are refused.
     pub is_full: bool,
+    pub freed: Freed,
 }
 
 #[derive(Debug)]
@@ -83,6 +87,7 @@ pub struct LogDir {
     pub ballast: Arc<Ballast>,
     /// The number of folder changes, on all cores, that were deferred to the background because the disk stalled.
     pub late_changes: Arc<AtomicUsize>,
+    pub releases: Arc<Releases>,
     is_lost: AtomicBool,
     is_forgotten: AtomicBool,
     /// The replacement of this directory, once it is forgotten.
@@ -95,6 +100,7 @@ impl LogDir {
         Self {
             ballast: Arc::new(ballast_of(&path, shards.len())),
             late_changes: Arc::default(),
+            releases: Arc::default(),
             id,
             path,
             has_metadata,

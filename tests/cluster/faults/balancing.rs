@@ -80,7 +80,7 @@ fn clients_lose_nothing_while_a_filling_disk_is_relieved() {
         ("ringmain.rebalance.throttled.rate", "52428800"),
     ]);
     cluster[3].mount_disk(512 << 20);
-    cluster[3].take_space(230 << 20);
+    cluster[3].take_space(200 << 20);
     cluster.revive();
     let (writers, readers) = start_clients(&cluster, 2);
     let topic = |number: usize| format!("ballast-{}", number % TOPICS);
@@ -93,9 +93,8 @@ fn clients_lose_nothing_while_a_filling_disk_is_relieved() {
             .count()
     };
     let used_percent = || {
-        let disk = cluster[3].disk_status();
-        let bytes = |name: &str| disk[name].as_u64().unwrap();
-        100 - 100 * bytes("free_bytes") / (bytes("total_bytes") - bytes("reserved_bytes"))
+        let (used, usable) = cluster[3].disk_use();
+        100 * used / usable
     };
     // More than the disk holds. The producer stays a little ahead of the limit, at any speed of the machine.
     let producer = calls::init_producer_id(&mut cluster[1].wire(), 4)

@@ -68,6 +68,17 @@ impl Node {
         rustix::fs::fallocate(ballast, rustix::fs::FallocateFlags::empty(), 0, bytes).unwrap();
     }
 
+    /// The used and the usable bytes of its own disk, as `df` counts them now.
+    pub fn disk_use(&self) -> (u64, u64) {
+        let disk = self.disk.as_ref().expect("a disk of its own");
+        let found = rustix::fs::statvfs(disk.path()).unwrap();
+        let used = found.f_blocks - found.f_bfree;
+        (
+            used * found.f_frsize,
+            (used + found.f_bavail) * found.f_frsize,
+        )
+    }
+
     pub fn free_disk(&self) {
         fs::remove_file(self.data_dir.with_file_name("ballast")).unwrap();
     }

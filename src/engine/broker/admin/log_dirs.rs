@@ -94,6 +94,7 @@ async fn space_of(broker: &Broker, dirs: &LogDirs, dir: &LogDir) -> Option<DirSp
         free_bytes: space.free_bytes,
         reserved_bytes: space.reserved_bytes,
         is_full: broker.image().is_disk_full(broker.config().node_id),
+        ..DirSpace::default()
     })
 }
 

@@ -15,6 +15,7 @@ use ringmain_base::time::monotonic_now;
 use ringmain_base::{Offset, PartitionKey, TimestampMs};
 use ringmain_io::disk::Disk;
 use ringmain_io::executor;
+use ringmain_placement::log_dirs::releases::Release;
 use ringmain_storage::log_manager::Slot;
 
 /// Kafka runs the first retention check this long after startup, whatever the interval.
@@ -32,8 +33,8 @@ pub(crate) struct PendingDeletions(RefCell<Vec<(Duration, PendingDeletion)>>);
 enum PendingDeletion {
     /// A partition's segments below its checkpointed log start.
     Segments { key: PartitionKey, below: Offset },
-    /// The folder of a partition whose topic was deleted.
-    Folder(PathBuf),
+    /// The folder of a replica that was deleted or has moved.
+    Folder(PathBuf, Release),
 }
 
 impl PendingDeletions {
@@ -42,8 +43,8 @@ impl PendingDeletions {
         self.0.borrow_mut().push((due, remains));
     }
 
-    pub fn add_folder(&self, dir: PathBuf, delay_ms: u64) {
-        self.add(PendingDeletion::Folder(dir), delay_ms);
+    pub fn add_folder(&self, dir: PathBuf, release: Release, delay_ms: u64) {
+        self.add(PendingDeletion::Folder(dir, release), delay_ms);
     }
 
     /// Returns, for each partition, the offset below which segments are pending deletion.
@@ -159,11 +160,12 @@ impl ReplicaManager {
         for remains in store.pending_deletions.take_due(now) {
             match remains {
                 PendingDeletion::Segments { key, below } => self.remove_segments(key, below).await,
-                PendingDeletion::Folder(dir) => {
+                PendingDeletion::Folder(dir, release) => {
                     if let Err(error) = store.disk().remove_dir_all(&dir).await {
                         warn!(%error, dir = %dir.display(),
                             "cannot remove the files of a deleted partition; they go at the next start");
                     }
+                    drop(release);
                 }
             }
             executor::yield_if_needed().await;

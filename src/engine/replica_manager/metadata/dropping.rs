@@ -16,6 +16,7 @@ use ringmain_io::disk::{Disk, LocalTask, local_task};
 use ringmain_io::executor;
 use ringmain_io::local::{Semaphore, join_all};
 use ringmain_io::shard_disk::ShardDisk;
+use ringmain_placement::log_dirs::releases::Release;
 use ringmain_storage::log_manager::Slot;
 use ringmain_storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
@@ -65,24 +66,23 @@ impl ReplicaManager {
 
     /// Removes the given replicas from the log store, and returns the remaining disk work.
     pub(crate) fn drop_from(&self, store: &Rc<Store>, keys: &[PartitionKey]) -> Option<LocalTask> {
-        let (mut tasks, mut slots) = (Vec::new(), Vec::new());
+        let (mut tasks, mut drops) = (Vec::new(), Vec::new());
         for &key in keys {
             tasks.extend(store.logs.forget_departed(key).map(executor::spawn_local));
             self.observe(key, ReplicaEvent::Changing);
             self.notify_consumers(key);
-            slots.extend(store.logs.remove(key).map(|slot| (key, slot)));
+            let slot = store.logs.remove(key);
+            drops.extend(slot.map(|slot| self.drop_slot(store, key, slot)));
         }
-        if tasks.is_empty() && slots.is_empty() {
+        if tasks.is_empty() && drops.is_empty() {
             return None;
         }
-        let (this, store) = (self.clone(), Rc::clone(store));
         Some(local_task(async move {
             let permits = Semaphore::new(PARTITIONS_OPENED_AT_A_TIME);
-            for (key, slot) in slots {
+            for dropping in drops {
                 let permit = permits.acquire(1).await;
-                let (this, store) = (this.clone(), Rc::clone(&store));
                 tasks.push(executor::spawn_local(async move {
-                    this.drop_slot(&store, key, slot).await;
+                    dropping.await;
                     drop(permit);
                 }));
             }
@@ -92,18 +92,31 @@ impl ReplicaManager {
         }))
     }
 
-    pub(crate) async fn drop_slot(&self, store: &Store, key: PartitionKey, slot: Slot<Replica>) {
-        match &slot {
-            Slot::Online(partition) => self.retire(store, partition, key).await,
-            Slot::Offline(offline) => {
-                self.0.metrics.partition_not_offline(&offline.folder);
-                self.put_aside(store, &offline.folder, key.topic_id).await;
+    /// Counts the replica's bytes as released at once, and returns the disk work.
+    pub(crate) fn drop_slot(
+        &self,
+        store: &Rc<Store>,
+        key: PartitionKey,
+        slot: Slot<Replica>,
+    ) -> LocalTask {
+        let release = store.releases.begin(match &slot {
+            Slot::Online(partition) => partition.size_bytes(),
+            Slot::Offline(_) => 0,
+        });
+        let (this, store) = (self.clone(), Rc::clone(store));
+        local_task(async move {
+            match &slot {
+                Slot::Online(partition) => this.retire(&store, partition, key, release).await,
+                Slot::Offline(offline) => {
+                    this.0.metrics.partition_not_offline(&offline.folder);
+                    this.put_aside(&store, &offline.folder, key.topic_id).await;
+                }
             }
-        }
-        if self.exists(key) {
-            store.logs.remember_unassigned(key, &slot);
-            self.observe(key, ReplicaEvent::Unassigned);
-        }
+            if this.exists(key) {
+                store.logs.remember_unassigned(key, &slot);
+                this.observe(key, ReplicaEvent::Unassigned);
+            }
+        })
     }
 
     /// Frees the folder name of a partition that was offline. Its files are kept, because an operator may want to
@@ -137,11 +150,17 @@ impl ReplicaManager {
     }
 
     /// Frees the partition's folder name, and schedules its files for deletion.
-    async fn retire(&self, store: &Store, partition: &Partition<ShardDisk>, key: PartitionKey) {
+    async fn retire(
+        &self,
+        store: &Store,
+        partition: &Partition<ShardDisk>,
+        key: PartitionKey,
+        release: Release,
+    ) {
         match store.using_ballast(|| partition.retire()).await {
-            Ok(dir) => store
-                .pending_deletions
-                .add_folder(dir, partition.file_delete_delay_ms()),
+            Ok(dir) => {
+                (store.pending_deletions).add_folder(dir, release, partition.file_delete_delay_ms())
+            }
             Err(error) => {
                 warn!(%error, topic_id = %key.topic_id, partition = key.partition,
                 "cannot remove the files of a deleted partition; the next start puts them aside")
