@@ -138,6 +138,8 @@ pub struct BacklogFile {
     /// Set before the entry is added to the inventory.
     entry: OnceLock<InventoryEntry>,
     expired_bytes: AtomicU64,
+    /// The part of `expired_bytes` whose logs are deleted.
+    deleted_bytes: AtomicU64,
     table: Mutex<Table>,
     blocks: Mutex<blocks::Blocks>,
     is_from_earlier_run: bool,
@@ -168,6 +170,7 @@ impl BacklogFile {
             is_pinned: AtomicBool::new(false),
             entry: OnceLock::new(),
             expired_bytes: AtomicU64::new(0),
+            deleted_bytes: AtomicU64::new(0),
             table: Mutex::new(Table::new()),
             blocks: Mutex::default(),
             is_from_earlier_run: false,
@@ -249,6 +252,8 @@ pub struct BacklogUsage {
     pub bytes: u64,
     pub files: u64,
     pub spans: u64,
+    /// The records of deleted logs, in files that are not yet removed.
+    pub deleted_bytes: u64,
 }
 
 /// The backlog files of a data directory. Its lock is taken per file and per tick, never per batch.
@@ -256,6 +261,7 @@ pub struct BacklogUsage {
 pub struct Backlog {
     data_dir: PathBuf,
     spans: AtomicUsize,
+    deleted_bytes: AtomicU64,
     /// Files up to this number are written back regardless of load.
     due_through: AtomicU64,
     /// Totals of all cores since startup: bytes written as runs, and bytes that fetches read from disk for segments
@@ -292,6 +298,7 @@ impl Backlog {
         Self {
             data_dir: data_dir.to_owned(),
             spans: AtomicUsize::new(0),
+            deleted_bytes: AtomicU64::new(0),
             due_through: AtomicU64::new(0),
             deferred_bytes: AtomicU64::new(0),
             read_bytes: AtomicU64::new(0),
@@ -318,6 +325,7 @@ impl Backlog {
             bytes: state.bytes,
             files: state.files,
             spans: self.spans.load(Ordering::Relaxed) as u64,
+            deleted_bytes: self.deleted_bytes.load(Ordering::Relaxed),
         }
     }
 
@@ -361,8 +369,13 @@ impl Backlog {
 
     pub fn release(&self, spans: impl IntoIterator<Item = Span>, why: Release) {
         for Span { file, start, end } in spans {
+            let bytes = u64::from(end - start);
             if why != Release::WrittenBack {
-                (file.expired_bytes).fetch_add((end - start).into(), Ordering::Relaxed);
+                file.expired_bytes.fetch_add(bytes, Ordering::Relaxed);
+            }
+            if why == Release::Deleted {
+                file.deleted_bytes.fetch_add(bytes, Ordering::Relaxed);
+                self.deleted_bytes.fetch_add(bytes, Ordering::Relaxed);
             }
             self.spans.fetch_sub(1, Ordering::Relaxed);
             file.span_count.fetch_sub(1, Ordering::Relaxed);

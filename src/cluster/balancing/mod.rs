@@ -319,7 +319,10 @@ fn starts(
             count += 1;
             nodes.for_each(|it| *busy.entry(it).or_default() += 1);
             // The plan assumes that copies spread over a node's disks. The next plan counts this one in full.
-            let has_disks = |it: &i32| survey.layout.nodes[it].dirs.len() > 1;
+            let has_disks = |it: &i32| {
+                let dirs = survey.layout.nodes[it].dirs.iter();
+                dirs.filter(|it| it.takes_replicas).count() > 1
+            };
             busy.extend(
                 added
                     .filter(has_disks)

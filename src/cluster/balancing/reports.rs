@@ -53,6 +53,7 @@ impl Reporter {
         let intervals = (self.totals.len() / REPLICAS_PER_INTERVAL).min(INTERVALS_MAX as usize);
         let has_changed = |(old, new): (&Dir, &Dir)| {
             old.used_bytes.abs_diff(new.used_bytes) > new.total_bytes / 100
+                || old.released_bytes.abs_diff(new.released_bytes) > new.total_bytes / 100
                 || old.takes_replicas != new.takes_replicas
         };
         now >= *at + config.interval() * intervals as u32

@@ -104,6 +104,11 @@ impl Survey {
         for (node, report) in &seen.loads {
             for replica in &report.replicas {
                 let Some(index) = self.index_of(replica.key) else {
+                    // Its topic was deleted after the report.
+                    let dirs = self.layout.nodes.get_mut(&node.0).map(|it| &mut it.dirs);
+                    if let Some(dir) = dirs.and_then(|it| it.get_mut(usize::from(replica.dir))) {
+                        dir.released_bytes = dir.released_bytes.saturating_add(replica.size_bytes);
+                    }
                     continue;
                 };
                 let partition = &mut self.layout.partitions[index];

@@ -28,6 +28,8 @@ struct Cluster {
     now: Duration,
     down_since: BTreeMap<NodeId, Duration>,
     foreign_gb: BTreeMap<i32, u64>,
+    /// The size of a replica that each node reports, and whose topic the image no longer has.
+    deleted_gb: u64,
     finishes_copies: bool,
     /// What replicas append in and outside the ISR. The latter are reported only if they append.
     produce_rate: u64,
@@ -109,6 +111,7 @@ impl Cluster {
             now: Duration::ZERO,
             down_since: BTreeMap::new(),
             foreign_gb: BTreeMap::new(),
+            deleted_gb: 0,
             finishes_copies: true,
             produce_rate: 0,
             copy_rate: 0,
@@ -193,7 +196,7 @@ impl Cluster {
         let own = (topic.keys().zip(&topic.partitions)).filter(|(_, it)| {
             it.isr.contains(&node) || (self.copy_rate > 0 && it.replicas.contains(&node))
         });
-        let replicas = Vec::from_iter(own.map(|(key, partition)| ReplicaLoad {
+        let mut replicas = Vec::from_iter(own.map(|(key, partition)| ReplicaLoad {
             key,
             dir: 0,
             size_bytes: GB,
@@ -204,8 +207,23 @@ impl Cluster {
             read: 0,
         }));
         let used_gb = replicas.len() as u64 + self.foreign_gb.get(&node.0).unwrap_or(&0);
+        replicas.extend((self.deleted_gb > 0).then_some(ReplicaLoad {
+            key: PartitionKey {
+                topic_id: TopicId(Uuid::from_u128(2)),
+                partition: 0,
+            },
+            dir: 0,
+            size_bytes: self.deleted_gb * GB,
+            written: 0,
+            read: 0,
+        }));
         LoadReport {
-            dirs: vec![Dir::new(100 * GB, 0, (100 - used_gb) * GB, true)],
+            dirs: vec![Dir::new(
+                100 * GB,
+                0,
+                (100 - used_gb - self.deleted_gb) * GB,
+                true,
+            )],
             replicas,
             has_disk_moves: false,
         }
@@ -531,6 +549,14 @@ fn a_disk_is_relieved_from_80_to_70_percent() {
         cluster.obstacles(),
         [(Goal::DiskSpace, Obstacle::RecentlyMoved)]
     );
+}
+
+#[test]
+fn a_topic_that_was_deleted_after_the_report_counts_towards_the_relief() {
+    let mut cluster = Cluster::new("aaaaa", 3, 30);
+    (cluster.foreign_gb, cluster.deleted_gb) = ([(1, 43)].into(), 8);
+    cluster.run(10);
+    assert_eq!((cluster.count(1), cluster.copies), (27, 3));
 }
 
 #[test]

@@ -163,6 +163,8 @@ impl Store {
 
     async fn space(&self) -> Option<DirSpace> {
         let unlinked = self.releases.unlinked();
+        let backlog = self.storage.backlog.node();
+        let unlinked = unlinked.except(backlog.map_or(0, |it| it.usage().deleted_bytes));
         let space = self.disk().space(&self.path).await.ok()?;
         Some(DirSpace {
             total_bytes: space.total_bytes,

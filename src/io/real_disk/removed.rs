@@ -21,7 +21,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use crate::scheduler::{Account, IoClass, Scheduler};
@@ -54,6 +54,9 @@ const FREE_PART_MIN: u64 = 10;
 
 /// How long to wait before rechecking a file that still has a reader.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A file that has a reader for longer, such as a hung backup, no longer counts as being freed.
+const READER_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// For files that belong to no [device](crate::device). Each device has its own thread, because a close hangs if its
 /// device does.
@@ -116,7 +119,9 @@ impl FreeSpaceThread {
 #[derive(Debug)]
 pub struct Removed {
     file: File,
+    /// What it counts for in [`Queue::bytes`].
     size_bytes: u64,
+    removed_at: Instant,
 }
 
 impl Removed {
@@ -131,8 +136,11 @@ impl Removed {
         }
         let file = File::options().write(true).open(path);
         let file = file.or_else(|_| File::open(path)).ok()?;
-        let size_bytes = metadata.len();
-        Some(Self { file, size_bytes })
+        Some(Self {
+            file,
+            size_bytes: metadata.len(),
+            removed_at: Instant::now(),
+        })
     }
 
     /// Queues the file so that its space is freed in the background.
@@ -199,12 +207,15 @@ impl Removed {
 
 fn free_all(removed: &Receiver<(Removed, Scheduler)>, queue: &Queue) {
     let mut unsynced_bytes = 0;
-    for (file, scheduler) in removed {
+    for (mut file, scheduler) in removed {
         queue.len.fetch_sub(1, Relaxed);
         let size_bytes = file.size_bytes;
         match (!file.is_linked()).then(|| file.is_in_use()) {
             Some(Ok(true)) => {
                 thread::sleep(RECHECK_INTERVAL);
+                if file.removed_at.elapsed() > READER_TIME_MAX {
+                    file.size_bytes = 0;
+                }
                 // If the queue is full, the space is freed when the last reader closes the file.
                 let _ = queue.push(file, scheduler);
             }
@@ -253,7 +264,7 @@ mod tests {
         // It counts twice while it returns to the queue.
         assert!([1 << 20, 2 << 20].contains(&thread.queued_bytes()));
         drop(reader);
-        let started = std::time::Instant::now();
+        let started = Instant::now();
         while thread.queued_bytes() > 0 {
             assert!(started.elapsed() < Duration::from_secs(60));
             thread::sleep(RECHECK_INTERVAL);

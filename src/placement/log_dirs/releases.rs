@@ -1,8 +1,8 @@
 //! Counts the bytes that removed replicas still take in a directory, so that no other replica is moved away for them.
 //!
 //! A replica's bytes pass through four states: in the replica, awaiting deletion, unlinked and being freed, and free.
-//! Readers sample the states in that order. So bytes may count twice for a moment, which delays a move, but are never
-//! missed, which would cause one.
+//! Those in the backlog also wait for its files' write-back. Readers sample the states in that order. So bytes may count
+//! twice for a while, which delays a move, but are not missed, which would cause one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -46,7 +46,7 @@ impl Releases {
 }
 
 impl Freed {
-    /// Leaves out unlinked files that still had their space.
+    /// Leaves out unneeded bytes that still had their space.
     pub fn except(self, freeing_bytes: u64) -> Self {
         Self(self.0.wrapping_sub(freeing_bytes))
     }

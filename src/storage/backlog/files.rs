@@ -224,6 +224,8 @@ impl<D: Disk> CoreBacklog<D> {
             if removed.is_ok() {
                 state.files -= 1;
                 state.bytes -= file.size_bytes.load(Ordering::Relaxed);
+                let deleted_bytes = file.deleted_bytes.load(Ordering::Relaxed);
+                (node.deleted_bytes).fetch_sub(deleted_bytes, Ordering::Relaxed);
             } else {
                 state.unused.push(file);
                 result = removed;

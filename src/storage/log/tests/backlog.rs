@@ -343,8 +343,11 @@ fn a_deleted_partition_leaves_the_backlog_at_once_whatever_the_load() {
     live(&disk, 2, async |node| {
         load(node, 300).await;
         let before = files(&disk, BACKLOG, "").await;
+        let size_bytes = node.partitions[0].log().size_bytes();
         node.delete(&node.partitions[0]).await;
+        assert!((1..=size_bytes).contains(&usage(node).deleted_bytes));
         pass_seconds(node, 3).await;
+        assert_eq!(usage(node).deleted_bytes, 0);
         let after = files(&disk, BACKLOG, "").await;
         // The next file was still empty.
         let old = after.iter().filter(|it| before.contains(it));
