@@ -126,7 +126,7 @@ fn paused_run<C>(start: impl Fn() -> (C, String), options: &str) -> (C, String, 
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn any_number_of_connections_covers_all_leaders_once() {
     for connections in [1, 2, 3, 6] {
         let (_mock, at) = cluster();
@@ -236,7 +236,7 @@ fn a_run_outlives_a_broker_restart() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn retries_end_with_the_last_error() {
     let (mock, at) = cluster();
     Bench::start(&at, FILL).report();
@@ -269,7 +269,7 @@ fn other_errors_are_not_retried() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_lost_connection_ends_a_run_without_acknowledgements() {
     let broker = Broker::start();
     // The broker closes the connection because the batches are too large.

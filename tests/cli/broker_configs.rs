@@ -66,7 +66,7 @@ fn inert_keys_and_relaxed_flushing_are_not_silent() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_brokers_value_overrides_the_cluster_default_until_it_is_unset() {
     const NAME: &str = "max.connections.per.ip";
     let broker = Broker::start();

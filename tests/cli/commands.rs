@@ -102,7 +102,7 @@ fn a_topic_is_created_described_altered_and_deleted() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn all_kinds_of_bytes_come_back_through_json() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -239,7 +239,7 @@ fn consume_starts_and_ends_at_the_given_positions() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn what_goes_wrong_is_one_line_and_an_exit_code() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -512,7 +512,7 @@ fn what_cannot_be_compressed_arrives_all_the_same() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn what_comes_before_a_damaged_batch_is_printed() {
     if lacks_own_process("what_comes_before_a_damaged_batch_is_printed") {
         return;
@@ -732,7 +732,7 @@ fn cut_connections(
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn lost_answers_repeat_nothing_and_keep_the_order() {
     if lacks_own_process("lost_answers_repeat_nothing_and_keep_the_order") {
         return;
@@ -755,7 +755,7 @@ fn lost_answers_repeat_nothing_and_keep_the_order() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn the_cluster_s_status_names_partitions_that_are_not_served_and_why() {
     if lacks_own_process("the_cluster_s_status_names_partitions_that_are_not_served_and_why") {
         return;
@@ -832,7 +832,7 @@ fn the_cluster_s_status_names_partitions_that_are_not_served_and_why() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_damaged_partition_keeps_nobody_from_the_others() {
     if lacks_own_process("a_damaged_partition_keeps_nobody_from_the_others") {
         return;
@@ -1081,7 +1081,7 @@ fn a_dumped_segment_has_every_record_and_can_be_produced_again() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_group_reads_everything_once_until_its_offsets_are_set_back() {
     let broker = Broker::start_without_join_delay();
     let at = broker.bootstrap();
@@ -1162,7 +1162,7 @@ fn a_group_reads_everything_once_until_its_offsets_are_set_back() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn members_of_a_group_share_its_partitions_and_take_over_from_each_other() {
     let broker = Broker::start();
     let at = broker.bootstrap();
@@ -1249,7 +1249,7 @@ fn members_of_a_group_share_its_partitions_and_take_over_from_each_other() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_group_that_began_at_the_end_misses_nothing_between_two_members() {
     let broker = Broker::start_without_join_delay();
     let at = broker.bootstrap();
@@ -1270,7 +1270,7 @@ fn a_group_that_began_at_the_end_misses_nothing_between_two_members() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn members_of_a_group_read_partitions_that_come_later() {
     let broker = Broker::start_without_join_delay();
     let at = broker.bootstrap();

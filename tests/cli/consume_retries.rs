@@ -7,7 +7,7 @@ use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_FENCED_LEADER_EPOCH as FEN
 use crate::runner::run;
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn only_an_endless_command_warns_and_only_when_the_errors_outlast_its_timeout() {
     let mock = MockCluster::new(1).unwrap();
     for (api, version) in [(Produce, 9), (Fetch, 11)] {

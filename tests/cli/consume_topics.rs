@@ -9,7 +9,7 @@ use crate::support::groups::committed;
 use crate::support::{Broker, Settings, foreign_bootstrap, transactions, unique_topic, wait_until};
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn several_topics_are_read_alone_and_in_a_group() {
     let broker = match foreign_bootstrap() {
         Some(_) => Broker::start(),

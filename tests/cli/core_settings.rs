@@ -151,7 +151,7 @@ fn requests_that_exceed_a_lowered_budget_are_completed() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn the_budgets_for_groups_and_producers_change_at_run_time() {
     const KAFKA_STORAGE_ERROR: i16 = 56;
     let (broker, mut wire) =

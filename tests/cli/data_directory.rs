@@ -49,7 +49,7 @@ fn assert_refused(watched: &Path, data_dir: &Path, reason: &str) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn another_brokers_data_is_refused_unchanged() {
     for (file, reason) in [
         ("meta.properties", "Apache Kafka log directory"),
@@ -92,7 +92,7 @@ fn a_directory_locked_with_fcntl_is_refused() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_lost_identity_or_metadata_is_refused_until_restored() {
     let mut broker = Settings::default().start();
     create_topic(&mut broker.wire(), "orders", 1);

@@ -134,7 +134,7 @@ fn produce_marked_record(broker: &Broker) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn the_bundle_of_a_running_node_has_every_part_and_no_secret_or_record() {
     let mut workdir = Workdir::new();
     let closed = workdir.bootstrap.clone();

@@ -11,7 +11,7 @@ const ESCAPED: &str = r"\u{1b}[2J\n\u{9b}\u{202e}";
 const JSON_ESCAPED: &str = r"\u001b[2J\n\u009b\u202e";
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn ids_are_escaped_in_tables_headlines_errors_and_json() {
     let broker = Broker::start();
     let topic = unique_topic("escaping");

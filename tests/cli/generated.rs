@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::runner::run;
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn bash_completes_subcommands_and_options() {
     let script = run("", &["completions", "bash"], b"").ok();
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -8,7 +8,7 @@ use crate::support::groups::{Consumer, commit, committed, find_coordinator};
 use crate::support::{Broker, Settings, unique_topic, wait_until};
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn lag_includes_partitions_without_a_committed_offset() {
     let broker = Broker::start();
     let (at, mut wire) = (broker.bootstrap(), broker.wire());

@@ -73,7 +73,7 @@ fn start(home: &Path, command: &mut Command) -> (i32, String, String) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_zookeeper_era_container_has_its_topics_at_once_and_says_that_it_runs_alone() {
     let home = temp_dir();
     let mut command = serve(home.path(), "ringmain.commit.log.bytes=16777216");

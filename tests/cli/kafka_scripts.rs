@@ -30,7 +30,7 @@ fn expect(at: &str, steps: &[(&str, &str)]) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_set_up_container_creates_and_changes_topics() {
     let broker = Broker::start();
     let at = &broker.bootstrap();
@@ -109,7 +109,7 @@ fn a_set_up_container_creates_and_changes_topics() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn the_console_clients_create_a_topic_and_exchange_records() {
     let broker = Broker::start_without_join_delay();
     let at = &broker.bootstrap();
@@ -162,7 +162,7 @@ fn the_console_clients_create_a_topic_and_exchange_records() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_set_up_container_adds_users_acls_and_quotas() {
     let secured = Secured::start("");
     let at = &secured.broker.bootstrap();
@@ -199,7 +199,7 @@ fn a_set_up_container_adds_users_acls_and_quotas() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_script_waits_for_a_broker_that_is_not_up_yet() {
     let (_reservation, address) = reserve_port();
     let at = &address.to_string();

@@ -46,7 +46,7 @@ fn committed_values(broker: &Broker) -> String {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn the_last_records_of_a_transactional_topic_are_records() {
     let broker = Broker::start();
     create_topic(&mut broker.wire(), "t", 1);

@@ -308,7 +308,7 @@ fn a_migration_keeps_batches_transactions_settings_and_offsets() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_failover_aborts_open_transactions_and_says_what_is_lost() {
     let mut pair = Pair::start(&["t"]);
     write(&pair.source, "t", &Batch::of(&["kept"]));
@@ -341,7 +341,7 @@ fn a_failover_aborts_open_transactions_and_says_what_is_lost() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn each_fault_of_the_source_stops_its_partition_and_keeps_the_copy() {
     let topics = ["deleted", "recreated", "outrun", "taken"];
     let mut pair = Pair::start(&topics);
@@ -418,14 +418,14 @@ fn each_fault_of_the_source_stops_its_partition_and_keeps_the_copy() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_skipped_gap_with_fewer_offsets_than_open_transactions_leaves_none_open() {
     skip_a_short_gap(Pair::start(&["t"]), false);
 }
 
 /// The first appends fail, since the log start of a tiered mirror moves only with the next check of retention.
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_tiered_mirror_keeps_its_skip_until_the_records_before_the_gap_are_deleted() {
     let store = temp_dir();
     let tiering = format!(
@@ -472,7 +472,7 @@ fn skip_a_short_gap(mut pair: Pair, is_tiered: bool) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_transaction_that_commits_offsets_holds_up_only_the_promotion_of_their_topic() {
     let pair = Pair::start(&["first", "second"]);
     let (source, target) = (&pair.source, &pair.target);
@@ -520,7 +520,7 @@ fn a_transaction_that_commits_offsets_holds_up_only_the_promotion_of_their_topic
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn offsets_that_the_source_deletes_go_here_too_unless_the_group_has_committed_here() {
     let mut pair = Pair::start(&["t"]);
     write(&pair.source, "t", &Batch::of(&["a", "b"]));
@@ -542,7 +542,7 @@ fn offsets_that_the_source_deletes_go_here_too_unless_the_group_has_committed_he
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn groups_in_use_here_with_other_offsets_cancel_the_promotion_of_their_topic() {
     let pair = Pair::with_default_timers(&["t", "other"]);
     let (source, target) = (&pair.source, &pair.target);
@@ -582,7 +582,7 @@ fn groups_in_use_here_with_other_offsets_cancel_the_promotion_of_their_topic() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_share_group_is_named_as_not_copied_and_holds_up_no_other() {
     let pair = Pair::start(&["t"]);
     let (source, target) = (&pair.source, &pair.target);
@@ -603,7 +603,7 @@ fn a_share_group_is_named_as_not_copied_and_holds_up_no_other() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_mirror_rolls_its_segments_by_the_sources_default() {
     let pair = Pair::with_source_settings("\"log.roll.hours\" = 2");
     calls::create_topic(&mut pair.source.wire(), "t", 1);
@@ -641,7 +641,7 @@ fn a_mirror_of_a_compacted_topic_does_not_roll_for_each_segment_ms() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn alter_and_delete_print_json() {
     let pair = Pair::start(&[]);
     pair.create("");
@@ -652,7 +652,7 @@ fn alter_and_delete_print_json() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn compaction_gaps_stay() {
     let pair = Pair::start(&[]);
     let settings = [
@@ -683,7 +683,7 @@ fn compaction_gaps_stay() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn mistakes_are_refused_with_advice_and_without_secrets() {
     let pair = Pair::start(&[]);
     let (source, own) = (pair.source.bootstrap(), pair.target.bootstrap());

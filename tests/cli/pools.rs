@@ -70,7 +70,7 @@ fn ask(wire: &mut Wire) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn partitions_follow_their_pool_live_when_created_and_after_a_restart() {
     let mut broker = settings("").start();
     let mut wire = broker.wire();
@@ -111,7 +111,7 @@ fn partitions_follow_their_pool_live_when_created_and_after_a_restart() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn coordinators_leave_a_pool_with_their_offsets_and_open_transactions() {
     let broker = settings("").start();
     let mut wire = broker.wire();
@@ -186,7 +186,7 @@ fn a_pools_listener_runs_on_its_cores_and_other_listeners_do_not() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_connection_is_on_a_pools_core_only_while_its_records_are_the_pools() {
     let broker = settings(POOL).start();
     let mut wire = broker.wire();
@@ -204,7 +204,7 @@ fn a_connection_is_on_a_pools_core_only_while_its_records_are_the_pools() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn what_does_not_fit_the_cores_is_refused() {
     let broker = settings(POOL).start();
     for (setting, reason) in [

@@ -71,7 +71,7 @@ fn windows_text_gives_the_records_of_the_clean_file() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn json_input_takes_any_value_and_can_be_repartitioned() {
     let broker = Broker::start();
     let json = ["--json"];

@@ -187,7 +187,7 @@ fn an_unusable_profile_stops_only_its_commands_and_can_be_repaired() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn flags_override_variables_which_override_the_current_profile() {
     let (home, one, two) = (Home::new(), Broker::start(), Broker::start());
     let (first, second) = (one.bootstrap(), two.bootstrap());
@@ -368,7 +368,7 @@ fn an_empty_or_replaced_address_is_not_the_profiles() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_profiles_credentials_reach_its_own_servers_and_no_other() {
     let (_port, registry) = reserve_port();
     let secured = Secured::start(&format!("ringmain.schema.registry.listen = \"{registry}\""));

@@ -83,7 +83,7 @@ fn the_ready_line_has_its_exact_form() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_signal_stops_it_cleanly_and_quickly() {
     if foreign() {
         return;
@@ -132,7 +132,7 @@ fn a_signal_stops_it_at_any_point_of_its_start() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn it_survives_a_kill() {
     if foreign() {
         return;
@@ -243,7 +243,7 @@ fn a_profile_is_used_and_its_mistakes_are_named() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn larger_batches_go_to_their_segment_at_once() {
     if foreign() {
         return;
@@ -567,7 +567,7 @@ fn with_config(toml: &str) -> (Broker, Wire) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn all_forms_of_toml_name_the_same_key() {
     if foreign() {
         return;

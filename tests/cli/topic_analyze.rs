@@ -109,7 +109,7 @@ impl Load {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn small_and_full_batches_get_advice_until_it_is_followed() {
     let broker = Broker::start();
     let mut load = Load::new(200, "linger.ms=0");
@@ -133,7 +133,7 @@ fn small_and_full_batches_get_advice_until_it_is_followed() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn bursts_are_judged_whatever_the_mean_rate() {
     let broker = Broker::start();
     let (wire, start_ms) = (&mut broker.wire(), now_ms() - 10_000);
@@ -167,7 +167,7 @@ fn bursts_are_judged_whatever_the_mean_rate() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn compression_is_advised_only_where_it_saves() {
     let broker = Broker::start();
     let mut load = Load::new(1000, "");
@@ -191,7 +191,7 @@ fn compression_is_advised_only_where_it_saves() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn skew_is_traced_to_a_key_that_is_printed_only_on_request() {
     let broker = Broker::start();
     let mut load = Load::new(1000, "");
@@ -217,7 +217,7 @@ fn skew_is_traced_to_a_key_that_is_printed_only_on_request() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_small_sample_biases_neither_rates_nor_sizes() {
     let broker = Broker::start();
     let (wire, topic) = (&mut broker.wire(), unique_topic("sampled"));
@@ -271,7 +271,7 @@ fn a_small_sample_biases_neither_rates_nor_sizes() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn unusual_topics_get_a_note_instead_of_wrong_figures() {
     let broker = Broker::start();
     let (wire, now) = (&mut broker.wire(), now_ms());
@@ -305,7 +305,7 @@ fn unusual_topics_get_a_note_instead_of_wrong_figures() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn markers_are_not_records_and_compacted_records_still_count() {
     const TRANSACTIONAL: i16 = 1 << 4;
     let broker = Settings::default()

@@ -12,7 +12,7 @@ use crate::support::groups::{committed, find_coordinator};
 use crate::support::{Broker, Settings, unique_topic};
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn patterns_select_whole_names() {
     let broker = Settings::default().start();
     let (at, wire) = (broker.bootstrap(), &mut broker.wire());
@@ -109,19 +109,19 @@ fn follow_topics_that_come_and_go(options: &[&str]) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_follower_keeps_up_with_the_topics_that_match() {
     follow_topics_that_come_and_go(&[]);
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_group_member_keeps_up_with_the_topics_that_match() {
     follow_topics_that_come_and_go(&["--group", &unique_topic("group")]);
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_follower_that_cannot_write_fails_and_commits_nothing() {
     let broker = Broker::start_without_join_delay();
     let (at, wire) = (broker.bootstrap(), &mut broker.wire());

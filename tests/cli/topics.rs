@@ -9,7 +9,7 @@ use crate::support::calls::{create_topic, create_topic_with};
 use crate::support::{Broker, unique_topic};
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn records_are_deleted_before_an_offset_or_time() {
     let broker = Broker::start();
     let (at, topic) = (broker.bootstrap(), unique_topic("truncated"));

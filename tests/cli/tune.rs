@@ -195,7 +195,7 @@ fn a_profile_for_latency_is_what_was_tried() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn each_shipped_profile_starts_a_broker_that_uses_it() {
     let tuning = Path::new(env!("CARGO_MANIFEST_DIR")).join("tuning");
     let paths = fs::read_dir(tuning).unwrap().map(|it| it.unwrap().path());

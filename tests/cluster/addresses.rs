@@ -149,7 +149,7 @@ fn publish(names: &Names, cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn nodes_take_each_others_addresses_and_dns_follows_later() {
     let Some((names, mut cluster)) = with_names() else {
         return;
@@ -189,7 +189,7 @@ fn nodes_take_each_others_addresses_and_dns_follows_later() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn every_address_of_a_name_is_tried() {
     let Some((names, mut cluster)) = with_names() else {
         return;
@@ -213,7 +213,7 @@ fn every_address_of_a_name_is_tried() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_broker_whose_only_voter_is_another_node_waits_for_it_and_joins() {
     let mut cluster = Cluster::configure(3, None, &[]);
     let (voter, address) = (cluster.voters(1), cluster[1].address(CONTROLLER_PORT));
@@ -260,7 +260,7 @@ fn a_single_node_with_data_stays_alone_whatever_voter_its_file_names() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn nodes_missing_from_super_users_say_so_in_few_warnings() {
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let settings = [
@@ -284,7 +284,7 @@ fn nodes_missing_from_super_users_say_so_in_few_warnings() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_node_that_the_controller_reaches_but_rejects_reports_why() {
     let mut cluster = Cluster::configure(3, None, &[]);
     cluster.secure(Peers::PlainAndTls);

@@ -98,7 +98,7 @@ fn delivery_error(cluster: &Cluster, topic: &str) -> Option<RDKafkaErrorCode> {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn one_file_makes_the_cluster_safer_and_only_all_of_them_relax_it() {
     let relaxed = [("1", FILE), ("true", FILE), ("1000", FILE)];
     let safe = [("2", FILE), ("false", DEFAULT), ("1", DEFAULT)];
@@ -159,7 +159,7 @@ fn the_files_replace_what_release_0_4_0_has_stored_but_not_a_dynamic_setting() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_single_nodes_own_dynamic_setting_outlasts_its_growth_into_a_cluster() {
     let mut cluster = Cluster::configure(1, None, &[(MIN_IN_SYNC, "1")]);
     cluster.revive();

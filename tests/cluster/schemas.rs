@@ -58,7 +58,7 @@ fn with_id(id: i64) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn concurrent_registrations_on_three_nodes_agree_and_outlast_a_restart() {
     let mut cluster = start(Cluster::configure(3, None, &[]));
     assert_eq!(cluster[2].registry().get("/subjects"), Ok(json!([])));
@@ -95,7 +95,7 @@ fn concurrent_registrations_on_three_nodes_agree_and_outlast_a_restart() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn known_ids_are_served_without_a_quorum_and_unknown_ones_are_not_denied() {
     let mut cluster = start(Cluster::configure(3, None, &[]));
     assert_eq!(cluster[1].registry().register("s", &schema("a")), 1);
@@ -120,7 +120,7 @@ fn known_ids_are_served_without_a_quorum_and_unknown_ones_are_not_denied() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_leader_that_is_cut_off_gives_no_id_and_denies_none() {
     let network = match Network::enter(3) {
         Ok(network) => network,
@@ -159,7 +159,7 @@ fn a_leader_that_is_cut_off_gives_no_id_and_denies_none() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_link_copies_every_registrys_topic_and_its_promotion_makes_it_writable() {
     let mut source = Cluster::configure(1, None, SINGLE);
     source.revive();
@@ -324,7 +324,7 @@ fn without_the_setting_the_topic_is_like_any_other() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn every_leader_allows_a_new_id_at_once_and_refuses_foreign_ones() {
     let cluster = start(Cluster::configure(3, None, &[]));
     let (registry, config) = (cluster[1].registry(), clients::config(&cluster.bootstrap()));
@@ -366,7 +366,7 @@ fn every_leader_allows_a_new_id_at_once_and_refuses_foreign_ones() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_forwarded_change_has_its_callers_rights_and_is_audited() {
     let mut cluster = Cluster::configure(3, None, &[]);
     cluster.secure(Peers::TlsAndScram);
@@ -401,7 +401,7 @@ fn a_forwarded_change_has_its_callers_rights_and_is_audited() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_leader_without_a_registry_is_named_with_the_setting() {
     let mut cluster = Cluster::configure(3, None, &[]);
     cluster.enable_registry();

@@ -15,7 +15,7 @@ use crate::support::wire::{Wire, decode_response, encode_request};
 use crate::support::{broker_binary, calls, temp_dir, two_cores, wait};
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn nodes_start_in_any_order_and_say_whom_they_wait_for() {
     for [first, second, last] in [[3, 2, 1], [1, 3, 2]] {
         let mut cluster = Cluster::configure(3, None, &[]);
@@ -38,7 +38,7 @@ fn nodes_start_in_any_order_and_say_whom_they_wait_for() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_majority_restarts_a_cluster_whose_nodes_were_all_killed() {
     let mut cluster = Cluster::start(&[("broker.session.timeout.ms", "3000")]);
     cluster.create("t", &[1, 2, 3], &[]);
@@ -59,7 +59,7 @@ fn a_majority_restarts_a_cluster_whose_nodes_were_all_killed() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn metadata_lists_a_broker_throughout_a_restart_of_all_nodes() {
     let mut cluster = Cluster::start(&[]);
     cluster.end_all(libc::SIGTERM);
@@ -88,7 +88,7 @@ fn metadata_lists_a_broker_throughout_a_restart_of_all_nodes() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_broker_that_is_no_voter_joins_and_leads() {
     let mut cluster = Cluster::start(&[]);
     cluster.add_node(3).set("process.roles", "broker");
@@ -101,7 +101,7 @@ fn a_broker_that_is_no_voter_joins_and_leads() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn clients_get_the_addresses_of_the_listener_that_they_came_by() {
     const OUTSIDE_PORT: u16 = 19096;
     let mut cluster = Cluster::configure(3, None, &[]);
@@ -210,7 +210,7 @@ fn cluster_dev_runs_three_nodes_until_ctrl_c() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_shutdown_that_waits_for_frozen_nodes_ends_at_its_timeout() {
     let mut cluster = Cluster::start(&[("ringmain.shutdown.timeout.ms", "200")]);
     cluster.run("topic create t -p 3 -r 3");

@@ -18,7 +18,7 @@ fn wait_status(cluster: &Cluster, line: &str, parts: &[&str]) -> String {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn the_status_opens_with_the_dead_nodes_and_fits_a_screen() {
     let mut cluster = Cluster::start(&[]);
     cluster.run("topic create many --partitions 40 --replicas 3");
@@ -80,7 +80,7 @@ fn the_status_opens_with_the_dead_nodes_and_fits_a_screen() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_node_that_only_other_nodes_reach_is_a_problem() {
     let mut cluster = Cluster::configure(3, None, &[]);
     let [closed, internal] = [ADMIN_PORT + 1, INTERNAL_PORT].map(|it| cluster[3].address(it));
@@ -102,7 +102,7 @@ fn a_node_that_only_other_nodes_reach_is_a_problem() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn dedicated_controllers_can_be_stopped_safely_in_both_views() {
     let mut cluster = Cluster::configure(4, None, &[]);
     cluster.dedicate_controllers(1);
@@ -116,7 +116,7 @@ fn dedicated_controllers_can_be_stopped_safely_in_both_views() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn the_advice_agrees_with_the_stop_checks_if_another_node_may_stop() {
     let mut cluster = Cluster::configure(5, None, &[]);
     cluster.revive();

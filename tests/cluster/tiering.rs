@@ -81,7 +81,7 @@ fn large_batch() -> Batch {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_fetch_diverges_in_an_epoch_that_only_the_store_has() {
     let (mut cluster, _store) = start(3, directory);
     cluster.create("t", &[1, 2, 3], TIERED);
@@ -104,7 +104,7 @@ fn a_fetch_diverges_in_an_epoch_that_only_the_store_has() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn no_replica_guesses_the_end_of_a_remote_epoch_while_the_store_is_down() {
     let (mut cluster, mut store) = start(3, directory);
     cluster.create("t", &[1, 2, 3], TIERED);
@@ -297,7 +297,7 @@ fn any_offset_and_time_is_found_on_leaders_and_followers() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_share_group_gets_records_from_the_store_and_again_after_a_release() {
     let (cluster, _store) = start(1, directory);
     cluster.create("t", &[1], TIERED);
@@ -317,7 +317,7 @@ fn a_share_group_gets_records_from_the_store_and_again_after_a_release() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn librdkafka_skips_aborted_transactions_in_the_store() {
     let (cluster, _store) = start(1, directory);
     cluster.create("t", &[1], TIERED);
@@ -425,13 +425,13 @@ fn deletion_frees_the_store(new_store: NewStore) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn deletion_frees_a_directory() {
     deletion_frees_the_store(directory);
 }
 
 #[test]
-#[ignore = "gate"] // It needs MinIO.
+#[ignore = "gate, release"] // It needs MinIO.
 fn minio_is_freed_by_deletion() {
     deletion_frees_the_store(ObjectStore::minio);
 }
@@ -489,13 +489,13 @@ fn an_outage_of_a_directory_loses_nothing() {
 }
 
 #[test]
-#[ignore = "gate"] // It needs MinIO.
+#[ignore = "gate, release"] // It needs MinIO.
 fn minio_is_killed_and_nothing_is_lost() {
     an_outage_loses_nothing(ObjectStore::minio);
 }
 
 #[test]
-#[ignore = "gate"] // It needs MinIO.
+#[ignore = "gate, release"] // It needs MinIO.
 fn minio_refuses_a_wrong_secret_and_the_log_names_that() {
     let (mut cluster, _store) = start(1, ObjectStore::minio);
     cluster[1].stop();
@@ -508,7 +508,7 @@ fn minio_refuses_a_wrong_secret_and_the_log_names_that() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_missing_or_damaged_object_is_named_and_can_be_put_back() {
     let (cluster, store) = start(1, directory);
     cluster.create("t", &[1], TIERED);
@@ -601,7 +601,7 @@ fn a_cluster_comes_back_from_its_store_alone() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_replica_with_another_store_keeps_its_records() {
     let (mut cluster, _store) = start(3, directory);
     let other = ObjectStore::directory();
@@ -619,7 +619,7 @@ fn a_replica_with_another_store_keeps_its_records() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_new_replica_joins_without_the_manifest() {
     let (cluster, store) = start(3, directory);
     cluster.create("t", &[1], TIERED);
@@ -631,7 +631,7 @@ fn a_new_replica_joins_without_the_manifest() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn uploads_that_older_metadata_lacks_are_taken_over() {
     let (mut cluster, store) = start(1, directory);
     cluster.create("t", &[1], TIERED);

@@ -62,7 +62,7 @@ fn unset_through(cluster: &Cluster, controller: i32, key: &str, broker: i32) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_single_node_shows_its_files_certificate_but_does_not_trust_its_files_authority() {
     let (old, new) = (Authority::create(), Authority::create());
     let [old_client, new_client] = [&old, &new].map(|it| it.keystore("app", &[]));
@@ -93,7 +93,7 @@ fn a_single_node_shows_its_files_certificate_but_does_not_trust_its_files_author
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_broker_learns_that_its_unusable_settings_were_deleted() {
     let authority = Authority::create();
     let mut cluster = Cluster::configure(3, None, &[]);
@@ -133,7 +133,7 @@ fn a_broker_learns_that_its_unusable_settings_were_deleted() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_voter_joins_over_a_controller_listener_whose_dynamic_stores_are_gone() {
     let mut cluster = Cluster::configure(3, None, &[]);
     cluster.secure(Peers::TlsAndScram);

@@ -130,7 +130,7 @@ fn connections_are_not_kept_alive_while_all_request_slots_are_taken() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_throttled_or_waiting_reader_blocks_no_other_request() {
     let broker = Settings::default().start();
     create_topic(&mut broker.wire(), "orders", 1);
@@ -555,7 +555,7 @@ fn start_with_tls(authority: &Authority, more: &str) -> Broker {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_certificate_is_a_login_once_admin_http_asks_for_it() {
     let authority = Authority::create();
     let config = format!(

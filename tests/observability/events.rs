@@ -50,7 +50,7 @@ fn wait_events(broker: &Broker, event: &str, count: usize) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn topics_and_configs_have_a_line_for_each_change_and_none_after_a_restart() {
     let mut broker = start();
     let (admin, options) = (admin(&broker.bootstrap()), AdminOptions::new());
@@ -123,7 +123,7 @@ fn topics_and_configs_have_a_line_for_each_change_and_none_after_a_restart() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn rebalances_of_both_protocols_have_their_reasons() {
     let mut broker = start();
     let mut wire = broker.wire();
@@ -275,7 +275,7 @@ fn deleted_records_name_the_limit_or_the_request() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_cluster_logs_each_change_once() {
     let mut cluster = Cluster::start(&[("ringmain.log.format", "json")]);
     // More than a handful, all led by node 1.

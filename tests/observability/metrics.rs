@@ -113,7 +113,7 @@ fn wait_line(broker: &Broker, words: &[&str]) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn traffic_is_counted_once_and_survives_a_migration() {
     let (broker, http) = start("ringmain.placement.interval.ms = 0\n");
     let mut wire = broker.wire();
@@ -211,7 +211,7 @@ fn traffic_is_counted_once_and_survives_a_migration() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn refused_requests_are_counted_by_code_and_logged_within_a_limit() {
     let (broker, http) = start("");
     let mut wire = broker.wire();
@@ -319,7 +319,7 @@ fn lag_has_escaped_labels_and_goes_with_its_group() {
 }
 
 #[test]
-#[ignore = "gate"] // It needs promtool.
+#[ignore = "gate, release"] // It needs promtool.
 fn promtool_accepts_the_metrics_of_a_node_with_groups() {
     let (_broker, http) = start_with_groups();
     let verdict = promtool(&["check", "metrics"], &http.get("/metrics").text);

@@ -105,7 +105,7 @@ fn alert_expectations(prometheus: &Prometheus) -> Vec<Expectation> {
 }
 
 #[test]
-#[ignore = "gate"] // It needs prometheus and promtool.
+#[ignore = "gate, release"] // It needs prometheus and promtool.
 fn every_query_of_the_dashboard_and_the_alerts_finds_its_data() {
     let cluster = Cluster::start(&[("ringmain.schema.registry.listen", "127.0.0.1:0")]);
     let nodes: Vec<Http> = cluster.up().map(Http::of_node).collect();
@@ -151,7 +151,7 @@ fn every_query_of_the_dashboard_and_the_alerts_finds_its_data() {
 }
 
 #[test]
-#[ignore = "gate"] // It needs prometheus and promtool.
+#[ignore = "gate, release"] // It needs prometheus and promtool.
 fn the_alert_rules_are_valid_and_fire() {
     for arguments in [["check", "rules", ALERTS], ["test", "rules", ALERT_CASES]] {
         let (is_ok, output) = promtool(&arguments, "");

@@ -161,7 +161,7 @@ fn any_node_shows_the_whole_cluster_and_what_is_left_of_it() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn pages_name_only_what_the_caller_may_describe() {
     let mut cluster = Cluster::configure(
         1,

@@ -15,7 +15,7 @@ fn authorizing() -> Pair {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_right_and_a_quota_that_both_sides_had_follow_the_source() {
     let pair = authorizing();
     let (source, target) = (&pair.source, &pair.target);
@@ -47,7 +47,7 @@ fn a_right_and_a_quota_that_both_sides_had_follow_the_source() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn the_manuals_fence_stops_the_sources_producers_and_nobody_else() {
     let pair = authorizing();
     let (source, target) = (&pair.source, &pair.target);
@@ -69,7 +69,7 @@ fn the_manuals_fence_stops_the_sources_producers_and_nobody_else() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn copying_acls_and_quotas_can_begin_later_and_ends_without_removing_any() {
     let pair = authorizing();
     let (source, target) = (&pair.source, &pair.target);

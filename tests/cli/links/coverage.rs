@@ -56,7 +56,7 @@ fn topics_without_a_mirror_fail_verify_and_a_full_promotion_until_they_are_exclu
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_topic_that_appears_without_a_mirror_cancels_a_waiting_promotion() {
     let pair = Pair::start(&["t"]);
     let (source, target) = (&pair.source, &pair.target);

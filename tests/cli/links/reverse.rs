@@ -10,7 +10,7 @@ use crate::runner;
 const REVERSE: &str = "link reverse l --yes";
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn nothing_is_deleted_that_only_the_source_has_unless_the_user_says_so() {
     let pair = Pair::start(&["t", "u", "left-out"]);
     let (source, target) = (&pair.source, &pair.target);
@@ -56,7 +56,7 @@ fn nothing_is_deleted_that_only_the_source_has_unless_the_user_says_so() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn local_settings_are_kept_and_offsets_of_other_groups_or_a_third_cluster_stop_it() {
     let (pair, third) = (Pair::start(&["t"]), Broker::start());
     let (source, target) = (&pair.source, &pair.target);
@@ -76,7 +76,7 @@ fn local_settings_are_kept_and_offsets_of_other_groups_or_a_third_cluster_stop_i
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_record_that_arrives_during_the_question_is_not_deleted() {
     let pair = Pair::start(&["t"]);
     pair.create("");
@@ -97,7 +97,7 @@ fn a_record_that_arrives_during_the_question_is_not_deleted() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_second_run_finishes_one_that_had_created_the_new_link() {
     let pair = Pair::start(&["t"]);
     let (source, target) = (&pair.source, &pair.target);
@@ -115,7 +115,7 @@ fn a_second_run_finishes_one_that_had_created_the_new_link() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_running_schema_registry_at_the_source_stops_it_before_the_first_deletion() {
     let pair = Pair::with_source_settings("\"ringmain.schema.registry.listen\" = \"127.0.0.1:0\"");
     let (source, target) = (&pair.source, &pair.target);
@@ -131,7 +131,7 @@ fn a_running_schema_registry_at_the_source_stops_it_before_the_first_deletion() 
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn transaction_markers_are_not_reported_as_records() {
     let pair = Pair::start(&["t"]);
     transact(&pair.source, "x", "t", "one", true);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_link_that_the_sources_quota_stalls_reports_its_lag_and_its_failover_the_loss() {
     let pair = Pair::with_default_timers(&["t"]);
     let (source, target) = (&pair.source, &pair.target);
@@ -32,7 +32,7 @@ fn a_link_that_the_sources_quota_stalls_reports_its_lag_and_its_failover_the_los
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_link_is_not_caught_up_with_a_source_that_hangs_or_is_dead() {
     let mut pair = Pair::start(&["t"]);
     pair.create("");

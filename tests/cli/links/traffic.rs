@@ -57,7 +57,7 @@ fn idle_partitions_add_nothing_to_the_cost_of_records() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_source_that_grants_no_fetch_session_is_copied() {
     let pair = Pair::with_source_settings("\"max.incremental.fetch.session.cache.slots\" = 0");
     calls::create_topic(&mut pair.source.wire(), "t", 1);

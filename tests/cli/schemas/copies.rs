@@ -27,7 +27,7 @@ fn stored(it: &Registry, topic: &str) -> Vec<Value> {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_copy_keeps_what_json_does_not_show() {
     let it = start(&["t", "copy"]);
     it.register("a", "avro", PRICED);

@@ -87,7 +87,7 @@ fn a_dump_without_a_registry_is_not_encoded_twice() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_copy_through_json_keeps_versions_messages_keys_and_undecodable_records() {
     let it = start(&["t", "copy", "other"]);
     it.register("t-key", "avro", "\"string\"");
@@ -170,7 +170,7 @@ fn an_id_in_a_header_is_decoded_and_its_copy_has_a_prefix_instead() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn an_unreachable_registry_ends_the_command_and_loses_no_record_of_a_group() {
     let it = start(&["t"]);
     it.register("t-value", "avro", ORDER);

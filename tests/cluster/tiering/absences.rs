@@ -90,7 +90,7 @@ fn what_was_absent_for_one_start_is_read_once_it_is_back() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn an_unmounted_directory_is_not_taken_for_a_new_store() {
     let (mut cluster, mut store) = start(1, directory);
     cluster[1].stop();
@@ -112,7 +112,7 @@ fn an_unmounted_directory_is_not_taken_for_a_new_store() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_node_that_has_never_had_the_shared_directory_uploads_nothing() {
     let (mut cluster, store, mut other) = (
         configure(3),

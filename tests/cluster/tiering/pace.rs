@@ -26,7 +26,7 @@ fn one_fetch_gets_local_and_remote_records_and_downloads_no_others() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_trickle_shows_its_age_and_is_uploaded_after_the_delay() {
     let (cluster, _store) = start(1, directory);
     cluster.create("t", &[1], TIERED);
@@ -50,7 +50,7 @@ fn a_trickle_shows_its_age_and_is_uploaded_after_the_delay() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_future_timestamp_keeps_nothing_local() {
     let (cluster, _store) = start(1, directory);
     cluster.create(

@@ -13,7 +13,7 @@ fn create_and_wait_catalog(cluster: &Cluster, s3: &MockS3, topic: &str) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_store_that_limits_versions_and_denies_absent_keys_is_restored_and_adopted_safely() {
     const VERSIONS_MAX: usize = 3;
     let s3 = MockS3::start();
@@ -96,7 +96,7 @@ fn a_store_that_limits_versions_and_denies_absent_keys_is_restored_and_adopted_s
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_disabled_kms_key_costs_only_the_records_that_it_has_encrypted() {
     let s3 = MockS3::start();
     let mut former = configure(1);

@@ -25,7 +25,7 @@ fn assert_schema(cluster: &Cluster, id: i64, name: &str) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_restore_brings_the_schemas_back_and_reuses_no_id_that_the_store_lacks() {
     let mut store = ObjectStore::directory();
     let mut former = with_registry(&store);
@@ -133,7 +133,7 @@ fn schemas_of_the_first_format_are_restored_before_the_registry_is_on() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn adoption_adds_the_schemas_that_were_registered_since_the_restore() {
     let store = ObjectStore::directory();
     let mut former = with_registry(&store);

@@ -28,7 +28,7 @@ fn wait_page(user: &Http, nodes: &[&Http], query: &str, expected: Value) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_page_describes_only_its_own_groups() {
     let broker = Settings::default()
         .config("group.consumer.session.timeout.ms = 600000")

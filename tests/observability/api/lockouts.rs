@@ -21,7 +21,7 @@ fn assert_warns(response: &Value, beginnings: &[&str]) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_dry_run_warns_of_a_lockout_and_changes_nothing() {
     let broker = start_with_users("SASL_PLAINTEXT", "");
     let nobody = Http::of_broker(&broker);

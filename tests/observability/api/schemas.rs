@@ -18,7 +18,7 @@ const OWN: &str = "ringmain.schema.registry.listen = '127.0.0.1:0'";
 const RECORDS: &str = "/v1/topics/orders/records";
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn the_own_registry_follows_the_rights_on_topics() {
     let mut broker = start_with_users("SASL_PLAINTEXT", OWN);
     check_rights(&broker);
@@ -26,7 +26,7 @@ fn the_own_registry_follows_the_rights_on_topics() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn an_outside_registry_gets_the_same_rights_from_the_console() {
     let authority = Authority::create();
     let keystore = authority.keystore("registry", &["127.0.0.1"]);
@@ -75,7 +75,7 @@ fn an_outside_registry_gets_the_same_rights_from_the_console() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_silent_registry_costs_a_page_one_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let config = format!(
@@ -101,7 +101,7 @@ fn a_silent_registry_costs_a_page_one_timeout() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn decoding_is_bounded_and_visitors_change_nothing() {
     let broker = Settings::default().config(OWN).start();
     let http = Http::of_broker(&broker);
@@ -152,7 +152,7 @@ fn decoding_is_bounded_and_visitors_change_nothing() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "gate, release"]
 fn a_subject_s_name_is_checked_and_a_key_alone_may_have_a_schema() {
     let broker = Settings::default().config(OWN).start();
     let http = Http::of_broker(&broker);
