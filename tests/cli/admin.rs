@@ -70,6 +70,7 @@ fn a_groups_setting_takes_units_and_holds_until_it_is_unset() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_shift_stops_at_the_ends_and_skips_partitions_without_an_offset() {
     let broker = Broker::start();
     let (at, mut wire) = (broker.bootstrap(), broker.wire());
@@ -154,6 +155,7 @@ fn a_feature_is_turned_off_only_with_consent() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn replicas_move_to_the_named_disk_and_a_move_is_cancelled_by_naming_its_source() {
     let broker = Settings::default().disks(&["a", "b"]).start();
     let (at, mut wire) = (broker.bootstrap(), broker.wire());

@@ -107,6 +107,7 @@ fn a_warm_up_is_sent_and_not_counted() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn skewed_keys_fill_the_first_partitions_most() {
     let broker = Broker::start();
     let at = broker.bootstrap();

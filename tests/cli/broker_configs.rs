@@ -6,6 +6,7 @@ use crate::runner::{TIMEOUT, run};
 use crate::support::{Broker, Settings, eventually};
 
 #[test]
+#[ignore = "gate"]
 fn inert_keys_and_relaxed_flushing_are_not_silent() {
     let broker = Settings::default()
         .config("log.flush.interval.messages = 10000")

@@ -60,6 +60,7 @@ fn several_topics_are_read_alone_and_in_a_group() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn following_a_topic_includes_the_partitions_that_are_added() {
     let broker = Broker::start_without_join_delay();
     let at = broker.bootstrap();

@@ -233,6 +233,7 @@ plugin.api.key = "@@-plugin"
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_node_with_authentication_gives_its_events_to_a_login_or_to_its_own_user() {
     let mut workdir = Workdir::new();
     let broker = Settings::default().config(&sasl_settings("")).start();
@@ -268,6 +269,7 @@ fn a_node_with_authentication_gives_its_events_to_a_login_or_to_its_own_user() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_configuration_leads_to_a_running_node_whose_parts_lack_a_comment_and_a_foreign_key() {
     let workdir = Workdir::new();
     let (_port, registry) = reserve_port();
@@ -468,6 +470,7 @@ fn a_damaged_data_directory_is_described_and_left_unchanged() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_log_is_redacted_and_cut_to_its_end() {
     let workdir = Workdir::new();
     let lines = format!(

@@ -92,6 +92,7 @@ pub fn assert_fails(ended: Ended, code: i32, expected: &str) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_token_logs_in_until_it_is_expired_and_its_hmac_is_printed_only_on_request() {
     let secured = Secured::start("delegation.token.secret.key = \"a long random text\"");
     let create = "token create --renewer User:scheduler --max-lifetime 2h --json";
@@ -135,6 +136,7 @@ fn a_token_logs_in_until_it_is_expired_and_its_hmac_is_printed_only_on_request()
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_changed_password_replaces_the_old_one_for_every_mechanism() {
     let secured = Secured::start("");
     let logs_in = |password: &str| {

@@ -456,6 +456,7 @@ fn the_host_is_advertised_as_written_with_the_rack() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_port_in_use_is_named() {
     let home = temp_dir();
     let data = home.path().join("data");

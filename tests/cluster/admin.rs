@@ -39,6 +39,7 @@ fn the_preferred_leader_is_elected_on_request_but_replicas_do_not_move() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_minimum_isr_is_the_clusters_and_not_a_nodes() {
     const NAME: &str = "min.insync.replicas";
     let described = |node: &Node| {

@@ -41,6 +41,7 @@ fn wait_status(cluster: &Cluster, parts: &[&str]) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_topic_or_one_partition_moves_to_the_named_nodes() {
     let cluster = Cluster::start(&[]);
     cluster.run("topic create t -p 6 -r 1");

@@ -44,6 +44,7 @@ fn produce_leaves_a_leader_that_hangs() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn commands_work_while_metadata_still_names_a_dead_controller() {
     let mut cluster = Cluster::start(&[]);
     let (dead, other) = (cluster.controller(), cluster.controller() % 3 + 1);

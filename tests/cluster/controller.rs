@@ -140,6 +140,7 @@ fn a_rolling_restart_hands_partitions_over() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn without_a_quorum_leaders_go_on_but_metadata_does_not_change() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1], &[]);

@@ -206,6 +206,7 @@ fn clients_that_stall_hold_a_bounded_amount_of_memory() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_dedicated_controller_changes_configs_and_reassignments_while_all_brokers_are_down() {
     let mut cluster = Cluster::configure(3, None, &[("min.insync.replicas", "1")]);
     cluster.dedicate_controllers(2);

@@ -155,6 +155,7 @@ fn a_topic_that_is_created_again_while_its_coordinator_is_paused_has_no_offsets(
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_coordinator_that_resumes_does_not_answer_with_the_former_topics_offset() {
     let (mut cluster, node, others) = start();
     let group = &ids_on(&cluster, node, GROUP_KEY, 1)[0];

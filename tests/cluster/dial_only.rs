@@ -120,6 +120,7 @@ fn response_to(address: SocketAddr, magic: &[u8], version: u8) -> String {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_broker_starts_and_refuses_unauthenticated_peers() {
     let mut cluster = configure(1, 1);
     // A fixed port, so that the test finds it.

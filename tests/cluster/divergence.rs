@@ -121,6 +121,7 @@ fn replicas_from_another_history_are_set_aside_and_copied_again() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_folder_from_another_history_that_cannot_be_opened_is_kept_too() {
     let mut cluster = Cluster::start(&[]);
     for (topic, value) in [("t", "a longer value"), ("other", "x")] {

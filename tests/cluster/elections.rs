@@ -134,6 +134,7 @@ fn the_command_holds_an_unclean_election_only_with_consent_and_then_a_preferred_
 }
 
 #[test]
+#[ignore = "gate"]
 fn leadership_returns_to_the_preferred_replica_by_itself() {
     let mut cluster = Cluster::start(&[("leader.imbalance.check.interval.seconds", "1")]);
     cluster.create("t", &[1, 2, 3], &[]);

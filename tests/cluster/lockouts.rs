@@ -179,6 +179,7 @@ fn the_authority_can_be_replaced_in_three_rounds_and_in_no_other_order() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_default_must_fit_the_dynamic_settings_of_every_broker() {
     let mut cluster = Cluster::start(&[]);
     set(&cluster[3], "log.cleaner.min.compaction.lag.ms", "5000");

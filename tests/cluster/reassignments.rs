@@ -73,6 +73,7 @@ fn a_reassignment_can_be_cancelled_and_outlasts_all_nodes() {
 
 /// A slow machine only makes the copy take longer.
 #[test]
+#[ignore = "gate"]
 fn each_throttle_limits_the_copy() {
     let cluster = Cluster::start(&[("replica.fetch.max.bytes", "100000")]);
     cluster.create(

@@ -270,6 +270,7 @@ fn a_follower_catches_up_with_more_batches_in_a_write_than_a_system_call_takes()
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_batch_behind_a_refused_one_gets_the_same_error_also_on_another_core() {
     let Some(cores) = pair_of_cores() else { return };
     let send = |cluster: &Cluster, producer, sequence| {

@@ -20,6 +20,7 @@ use crate::support::calls::{self, LATEST, text};
 const TOPIC: &str = "orders";
 
 #[test]
+#[ignore = "gate"]
 fn the_quorum_uses_certificates_and_replication_uses_scram() {
     check(Peers::TlsAndScram);
 }

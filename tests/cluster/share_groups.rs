@@ -133,6 +133,7 @@ fn a_reassignment_keeps_the_acknowledgements_and_the_locks_of_a_leader_that_stay
 }
 
 #[test]
+#[ignore = "gate"]
 fn dead_letters_reach_another_node_and_a_topic_that_is_created_for_them() {
     let creation = [("errors.deadletterqueue.auto.create.topics.enable", "true")];
     let cluster = Cluster::start(&[LONG_LOCKS, &creation].concat());

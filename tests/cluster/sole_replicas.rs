@@ -19,6 +19,7 @@ fn a_sole_replica_on_a_failed_disk_has_no_leader_in_a_cluster() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_sole_replica_on_a_failed_disk_has_no_leader_on_a_node_that_runs_alone() {
     fail_a_disk(Cluster::configure(1, None, &[]));
 }

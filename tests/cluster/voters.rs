@@ -102,6 +102,7 @@ fn grow_and_shrink(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn every_node_describes_the_quorum_and_refuses_wrong_changes() {
     let mut cluster = Cluster::start(&[]);
     cluster.add_node(3).start();

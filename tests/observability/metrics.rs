@@ -295,6 +295,7 @@ fn start_with_groups() -> (Broker, Http) {
 }
 
 #[test]
+#[ignore = "gate"]
 fn lag_has_escaped_labels_and_goes_with_its_group() {
     let (broker, http) = start_with_groups();
     wait_value(

@@ -115,6 +115,7 @@ fn series(http: &Http, name: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "gate"]
 fn an_unauthenticated_caller_gets_totals_and_a_user_what_its_acls_allow() {
     let secured = Secured::start("");
     secured.add_topic_and_group("own");

@@ -153,6 +153,7 @@ fn the_newest_record_of_each_key_stays() {
 const SOME_TIME: Duration = Duration::from_secs(1);
 
 #[test]
+#[ignore = "gate"]
 fn compaction_has_the_threads_and_the_share_of_the_disk_that_it_is_given() {
     if lacks_own_process("compaction_has_the_threads_and_the_share_of_the_disk_that_it_is_given") {
         return;

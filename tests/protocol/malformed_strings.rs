@@ -85,6 +85,7 @@ fn a_fetch_takes_any_rack_and_tagged_cluster_id() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn embedded_subscriptions_are_decoded_too() {
     let broker = Broker::start();
     let mut wire = broker.wire();

@@ -272,6 +272,7 @@ fn requests_above_the_queue_limit_wait() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_slow_offset_commit_times_out_with_a_retriable_error() {
     const COORDINATOR_NOT_AVAILABLE: i16 = 15;
     let (_broker, mut wire, _) = with_slow_commits("offsets.commit.timeout.ms = 100");

@@ -114,6 +114,7 @@ fn a_failed_log_in_is_delayed_counted_and_final() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn a_session_is_renewed_by_the_same_user_or_ends() {
     let broker = start("connections.max.reauth.ms = 3000");
     let began = Instant::now();

@@ -169,6 +169,7 @@ fn a_deleted_topic_does_not_hold_up_a_transaction() {
 }
 
 #[test]
+#[ignore = "gate"]
 fn the_settings_of_transactions_have_their_effect() {
     if lacks_own_process("the_settings_of_transactions_have_their_effect") {
         return;

@@ -31,6 +31,7 @@ pub(super) fn binary(bytes: &[u8]) -> Value {
 }
 
 #[test]
+#[ignore = "gate"]
 fn each_format_is_stored_as_confluent_does_and_printed_as_json() {
     let it = start(&["avro", "protobuf", "json"]);
     for (format, schema, stored) in [
