@@ -4,7 +4,6 @@ mod admin;
 mod postponed;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::LazyLock;
@@ -17,7 +16,7 @@ use ringmain_base::log::error;
 
 use super::admin::features;
 use super::authorization::members::{refuse_join, refuse_sync};
-use super::authorization::{Call, Rule};
+use super::authorization::{Call, Rule, check_repetition};
 use super::context::RequestContext;
 use super::groups::members;
 use super::throttling::Meter;
@@ -30,7 +29,6 @@ use crate::net::{
 use crate::shard::messages::{ShardDisk, SharedFile};
 pub use admin::{AdminRequest, AdminResponse, ServeAdmin};
 use postponed::{Postponed, is_repeatable};
-use ringmain_base::limits::ENTITY_REPEATS_MAX;
 use ringmain_io::disk::Disk;
 use ringmain_io::executor::{self, TaskName};
 use ringmain_io::local::Permit;
@@ -408,21 +406,6 @@ fn alone<R: Encodable + ErrorCodes>(
     }))
 }
 
-/// See [`ENTITY_REPEATS_MAX`].
-pub(super) fn check_repetition<T: Ord>(names: impl IntoIterator<Item = T>) -> Result<(), String> {
-    let mut times: BTreeMap<T, usize> = BTreeMap::new();
-    for name in names {
-        let times = times.entry(name).or_default();
-        *times += 1;
-        if *times > ENTITY_REPEATS_MAX {
-            return Err(format!(
-                "a request names something more than {ENTITY_REPEATS_MAX} times"
-            ));
-        }
-    }
-    Ok(())
-}
-
 /// A request whose header has been parsed.
 struct Request<'a> {
     header: &'a RequestHeader,
@@ -459,7 +442,9 @@ impl<'a> Request<'a> {
     }
 
     async fn serve<R: Rule<Response: ErrorCodes>>(&self, call: Call<'_>) -> Result<Bytes, String> {
-        self.encode(&self.decode::<R>()?.serve(call).await)
+        let request: R = self.decode()?;
+        request.validate()?;
+        self.encode(&request.serve(call).await)
     }
 
     fn encode(&self, response: &(impl Encodable + ErrorCodes)) -> Result<Bytes, String> {

@@ -31,7 +31,7 @@ use ringmain_io::executor;
 use ringmain_io::local::Gate;
 use ringmain_io::shard_disk::ShardDisk;
 use ringmain_observability::snapshot::DiskSpace;
-use ringmain_placement::log_dirs::releases::Releases;
+use ringmain_placement::log_dirs::removals::Removals;
 use ringmain_placement::log_dirs::{DirIndex, DirSpace, LogDirs};
 use ringmain_storage::CoreStorage;
 use ringmain_storage::backlog::BacklogSetup;
@@ -55,7 +55,7 @@ pub struct Store {
     /// `None` with one data directory.
     pub(super) device: Option<Arc<Device>>,
     pub(super) pending_deletions: PendingDeletions,
-    pub(super) releases: Arc<Releases>,
+    pub(super) removals: Arc<Removals>,
     /// Open while the disk does not respond.
     pub(super) stalled: Gate,
     /// Opens when the shard has dropped the log store's partitions.
@@ -118,7 +118,7 @@ impl Store {
             logs,
             device: dirs.device(dir),
             pending_deletions: PendingDeletions::default(),
-            releases: Arc::clone(&dirs.get(dir).releases),
+            removals: Arc::clone(&dirs.get(dir).removals),
             stalled: Gate::closed(),
             failed: Gate::closed(),
             postponed: Postponed::new(Arc::clone(&dirs.get(dir).late_changes)),
@@ -162,7 +162,7 @@ impl Store {
     }
 
     async fn space(&self) -> Option<DirSpace> {
-        let unlinked = self.releases.unlinked();
+        let unlinked = self.removals.unlinked();
         let backlog = self.storage.backlog.node();
         let unlinked = unlinked.except(backlog.map_or(0, |it| it.usage().deleted_bytes));
         let space = self.disk().space(&self.path).await.ok()?;

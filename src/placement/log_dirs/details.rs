@@ -15,7 +15,7 @@ impl LogDir {
         let space = self.space().filter(|_| self.failure().is_none());
         let is_open = !config.disks.cordoned.contains(&self.path);
         let load = space.map(|it| Dir {
-            released_bytes: self.releases.since(it.freed),
+            released_bytes: self.removals.since(it.freed),
             ..Dir::new(it.total_bytes, it.reserved_bytes, it.free_bytes, is_open)
         });
         load.unwrap_or_default()

@@ -21,7 +21,7 @@ mod details;
 pub mod failure;
 pub mod file;
 pub mod moves;
-pub mod releases;
+pub mod removals;
 pub(crate) mod replicas;
 pub mod survey;
 
@@ -38,7 +38,7 @@ use tokio::sync::Notify;
 use super::pools::CoreLayout;
 use file::{KnownDir, MapWrite, StoredDirs, Written};
 use moves::DirMoves;
-use releases::{Freed, Releases};
+use removals::{Freed, Removals};
 use replicas::Candidate;
 pub use replicas::ReplicaDirs;
 use ringmain_base::placement::shard_of;
@@ -87,7 +87,7 @@ pub struct LogDir {
     pub ballast: Arc<Ballast>,
     /// The number of folder changes, on all cores, that were deferred to the background because the disk stalled.
     pub late_changes: Arc<AtomicUsize>,
-    pub releases: Arc<Releases>,
+    pub removals: Arc<Removals>,
     is_lost: AtomicBool,
     is_forgotten: AtomicBool,
     /// The replacement of this directory, once it is forgotten.
@@ -100,7 +100,7 @@ impl LogDir {
         Self {
             ballast: Arc::new(ballast_of(&path, shards.len())),
             late_changes: Arc::default(),
-            releases: Arc::default(),
+            removals: Arc::default(),
             id,
             path,
             has_metadata,

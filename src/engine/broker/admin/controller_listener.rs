@@ -11,7 +11,6 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use super::{AdminAccess, ControllerNode, features, quorum};
 use crate::broker::authorization::{AdminCall, AdminRule};
 use crate::broker::context::RequestContext;
-use crate::broker::dispatch::check_repetition;
 use crate::broker::errors::ResponseError;
 use ringmain_cluster::ControlHandle;
 use ringmain_protocol::frame::{RequestHeader, encode_response};
@@ -113,12 +112,7 @@ impl ControllerRequest {
                         .with_error_code(ResponseError::ClusterAuthorizationFailed.code()),
                 })
             }
-            ApiKey::DescribeConfigs => {
-                let asked: api::DescribeConfigsRequest = self.decode()?;
-                let resources = asked.resources.iter();
-                check_repetition(resources.map(|it| (it.resource_type, &it.resource_name)))?;
-                self.encode(&asked.serve(call).await)
-            }
+            ApiKey::DescribeConfigs => self.serve::<api::DescribeConfigsRequest>(call).await,
             ApiKey::DescribeQuorum => self.serve::<api::DescribeQuorumRequest>(call).await,
             ApiKey::AddRaftVoter => self.serve::<api::AddRaftVoterRequest>(call).await,
             ApiKey::RemoveRaftVoter => self.serve::<api::RemoveRaftVoterRequest>(call).await,
@@ -162,7 +156,9 @@ impl ControllerRequest {
     }
 
     async fn serve<R: AdminRule>(&self, call: AdminCall<'_>) -> Result<Bytes, String> {
-        self.encode(&self.decode::<R>()?.serve(call).await)
+        let request: R = self.decode()?;
+        request.validate()?;
+        self.encode(&request.serve(call).await)
     }
 
     fn decode<T: Decodable>(&self) -> Result<T, String> {

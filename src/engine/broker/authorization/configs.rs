@@ -7,7 +7,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{AdminCall, AdminRule, CLUSTER_DENIED, message};
+use super::{AdminCall, AdminRule, CLUSTER_DENIED, check_repetition, message};
 use crate::broker::admin::configs::{self, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::broker::context::RequestContext;
 use crate::broker::errors::ResponseError;
@@ -47,6 +47,11 @@ fn take_denied<T>(
 }
 
 impl AdminRule for DescribeConfigsRequest {
+    fn validate(&self) -> Result<(), String> {
+        let resources = self.resources.iter();
+        check_repetition(resources.map(|it| (it.resource_type, &it.resource_name)))
+    }
+
     async fn serve(mut self, call: AdminCall<'_>) -> Self::Response {
         let denied = take_denied(call.context, DescribeConfigs, &mut self.resources, |it| {
             (it.resource_type, it.resource_name.clone())

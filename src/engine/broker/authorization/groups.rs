@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     describe_groups_response,
 };
 
-use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, distinct, message};
+use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, check_repetition, distinct, message};
 use crate::broker::groups::{self, consumers};
 use ringmain_security::acl::CLUSTER;
 use ringmain_security::acl::Operation::{ClusterAction, Delete, Describe};
@@ -69,6 +69,10 @@ impl Rule for ListGroupsRequest {
 }
 
 impl Rule for DescribeGroupsRequest {
+    fn validate(&self) -> Result<(), String> {
+        check_repetition(&self.groups)
+    }
+
     async fn serve(mut self, call: Call<'_>) -> Self::Response {
         let context = call.context;
         let denied = context.take_denied(Describe, Group, &mut self.groups, |it| it);
@@ -86,6 +90,10 @@ impl Rule for DescribeGroupsRequest {
 }
 
 impl Rule for ConsumerGroupDescribeRequest {
+    fn validate(&self) -> Result<(), String> {
+        check_repetition(&self.group_ids)
+    }
+
     async fn serve(mut self, call: Call<'_>) -> Self::Response {
         use consumer_group_describe_response::DescribedGroup;
         let (broker, context) = (call.broker, call.context);

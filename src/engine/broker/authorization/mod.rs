@@ -25,7 +25,7 @@ mod telemetry;
 mod topics;
 mod transactions;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use kafka_protocol::protocol::{Request, StrBytes};
@@ -36,6 +36,7 @@ use super::errors::ResponseError;
 use super::{Broker, repeated};
 use crate::net::ConnectionContext;
 use crate::net::usage::ConnectionUsage;
+use ringmain_base::limits::ENTITY_REPEATS_MAX;
 use ringmain_protocol::frame::RequestHeader;
 
 const TOPIC_DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
@@ -59,6 +60,11 @@ impl Call<'_> {
 }
 
 pub(super) trait Rule: Request {
+    /// Called before [`Self::serve`]. An error is the reason to close the connection.
+    fn validate(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Serves the parts of the request that the caller is authorized for.
     async fn serve(self, call: Call<'_>) -> Self::Response;
 }
@@ -79,10 +85,18 @@ impl AdminCall<'_> {
 
 /// The [`Rule`] of a request that the controller listener can serve too.
 pub(super) trait AdminRule: Request {
+    fn validate(&self) -> Result<(), String> {
+        Ok(())
+    }
+
     async fn serve(self, call: AdminCall<'_>) -> Self::Response;
 }
 
 impl<R: AdminRule> Rule for R {
+    fn validate(&self) -> Result<(), String> {
+        AdminRule::validate(self)
+    }
+
     async fn serve(self, call: Call<'_>) -> Self::Response {
         let call = AdminCall {
             broker: &call.broker.admin(),
@@ -91,6 +105,21 @@ impl<R: AdminRule> Rule for R {
         };
         AdminRule::serve(self, call).await
     }
+}
+
+/// See [`ENTITY_REPEATS_MAX`].
+pub(super) fn check_repetition<T: Ord>(names: impl IntoIterator<Item = T>) -> Result<(), String> {
+    let mut times: BTreeMap<T, usize> = BTreeMap::new();
+    for name in names {
+        let times = times.entry(name).or_default();
+        *times += 1;
+        if *times > ENTITY_REPEATS_MAX {
+            return Err(format!(
+                "a request names something more than {ENTITY_REPEATS_MAX} times"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns Kafka's message for an authorization error.

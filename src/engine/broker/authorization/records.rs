@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
     DeleteRecordsRequest, DescribeProducersRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
 };
 
-use super::{Call, Rule, TOPIC_DENIED, message};
+use super::{Call, Rule, TOPIC_DENIED, check_repetition, message};
 use crate::broker::context::RequestContext;
 use crate::broker::errors::ResponseError;
 use crate::broker::offsets;
@@ -194,6 +194,13 @@ impl Rule for DeleteRecordsRequest {
 }
 
 impl Rule for DescribeProducersRequest {
+    fn validate(&self) -> Result<(), String> {
+        check_repetition(self.topics.iter().flat_map(|topic| {
+            let partitions = topic.partition_indexes.iter();
+            partitions.map(|partition| (&topic.name, *partition))
+        }))
+    }
+
     async fn serve(mut self, call: Call<'_>) -> Self::Response {
         // The handler rejects invalid topic names.
         let denied = self.topics.extract_if(.., |it| {

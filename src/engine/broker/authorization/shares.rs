@@ -7,7 +7,7 @@ use kafka_protocol::messages::{
     DescribeShareGroupOffsetsRequest, ShareGroupDescribeRequest, ShareGroupHeartbeatRequest,
 };
 
-use super::{Call, Rule, TOPIC_DENIED};
+use super::{Call, Rule, TOPIC_DENIED, check_repetition};
 use crate::broker::errors::text;
 use crate::broker::groups::GROUP_OPERATIONS;
 use crate::broker::share::{Refusal, check_served, members, offsets};
@@ -47,6 +47,10 @@ impl Rule for ShareGroupHeartbeatRequest {
 }
 
 impl Rule for ShareGroupDescribeRequest {
+    fn validate(&self) -> Result<(), String> {
+        check_repetition(&self.group_ids)
+    }
+
     async fn serve(self, call: Call<'_>) -> Self::Response {
         let (context, mut groups) = (call.context, Vec::new());
         for id in self.group_ids {
@@ -74,6 +78,10 @@ impl Rule for ShareGroupDescribeRequest {
 }
 
 impl Rule for DescribeShareGroupOffsetsRequest {
+    fn validate(&self) -> Result<(), String> {
+        check_repetition(self.groups.iter().map(|it| &it.group_id))
+    }
+
     async fn serve(self, call: Call<'_>) -> Self::Response {
         let mut groups = Vec::new();
         for asked in self.groups {

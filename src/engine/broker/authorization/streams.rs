@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 };
 
 use super::topics::audit_creation;
-use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, message};
+use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, check_repetition, message};
 use crate::broker::admin::mutation_quota;
 use crate::broker::errors::{ResponseError, text};
 use crate::broker::groups::streams::{self, NOT_SERVED, refuse};
@@ -134,6 +134,10 @@ fn creatable(topic: &InternalTopic) -> CreatableTopic {
 }
 
 impl Rule for StreamsGroupDescribeRequest {
+    fn validate(&self) -> Result<(), String> {
+        check_repetition(&self.group_ids)
+    }
+
     async fn serve(mut self, call: Call<'_>) -> Self::Response {
         let (broker, context) = (call.broker, call.context);
         if !streams::is_served(broker) {

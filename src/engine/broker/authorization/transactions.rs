@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
     WriteTxnMarkersResponse,
 };
 
-use super::{CLUSTER_DENIED, Call, Rule, TOPIC_DENIED};
+use super::{CLUSTER_DENIED, Call, Rule, TOPIC_DENIED, check_repetition};
 use crate::broker::errors::ResponseError;
 use crate::broker::metadata::is_internal;
 use crate::broker::transactions::{self, ADD_MANY_FROM, markers, producer_ids};
@@ -110,6 +110,10 @@ impl Rule for EndTxnRequest {
 }
 
 impl Rule for DescribeTransactionsRequest {
+    fn validate(&self) -> Result<(), String> {
+        check_repetition(&self.transactional_ids)
+    }
+
     async fn serve(mut self, call: Call<'_>) -> Self::Response {
         let (context, ids) = (call.context, &mut self.transactional_ids);
         let denied = context.take_denied(Describe, TransactionalId, ids, |it| it);

@@ -7,8 +7,8 @@ use std::pin::Pin;
 use bytes::Bytes;
 use kafka_protocol::messages::{self as api, ApiKey};
 
-use super::{Request, check_repetition};
-use crate::broker::authorization::{Call, Rule};
+use super::Request;
+use crate::broker::authorization::Call;
 
 /// Boxes [`AdminRequest::serve`].
 pub type ServeAdmin = fn(AdminRequest<'_>) -> AdminResponse<'_>;
@@ -27,14 +27,14 @@ impl AdminRequest<'_> {
         let Self { key, call, request } = self;
         match key {
             ApiKey::ConsumerGroupDescribe => {
-                let asked: api::ConsumerGroupDescribeRequest = request.decode()?;
-                check_repetition(&asked.group_ids)?;
-                request.encode(&asked.serve(call).await)
+                request
+                    .serve::<api::ConsumerGroupDescribeRequest>(call)
+                    .await
             }
             ApiKey::StreamsGroupDescribe => {
-                let asked: api::StreamsGroupDescribeRequest = request.decode()?;
-                check_repetition(&asked.group_ids)?;
-                request.encode(&asked.serve(call).await)
+                request
+                    .serve::<api::StreamsGroupDescribeRequest>(call)
+                    .await
             }
             ApiKey::StreamsGroupTopologyDescriptionUpdate => {
                 request
@@ -42,14 +42,12 @@ impl AdminRequest<'_> {
                     .await
             }
             ApiKey::ShareGroupDescribe => {
-                let asked: api::ShareGroupDescribeRequest = request.decode()?;
-                check_repetition(&asked.group_ids)?;
-                request.encode(&asked.serve(call).await)
+                request.serve::<api::ShareGroupDescribeRequest>(call).await
             }
             ApiKey::DescribeShareGroupOffsets => {
-                let asked: api::DescribeShareGroupOffsetsRequest = request.decode()?;
-                check_repetition(asked.groups.iter().map(|it| &it.group_id))?;
-                request.encode(&asked.serve(call).await)
+                request
+                    .serve::<api::DescribeShareGroupOffsetsRequest>(call)
+                    .await
             }
             ApiKey::AlterShareGroupOffsets => {
                 request
@@ -63,11 +61,7 @@ impl AdminRequest<'_> {
             }
             ApiKey::OffsetDelete => request.serve::<api::OffsetDeleteRequest>(call).await,
             ApiKey::ListGroups => request.serve::<api::ListGroupsRequest>(call).await,
-            ApiKey::DescribeGroups => {
-                let asked: api::DescribeGroupsRequest = request.decode()?;
-                check_repetition(&asked.groups)?;
-                request.encode(&asked.serve(call).await)
-            }
+            ApiKey::DescribeGroups => request.serve::<api::DescribeGroupsRequest>(call).await,
             ApiKey::DeleteGroups => request.serve::<api::DeleteGroupsRequest>(call).await,
             ApiKey::DescribeCluster => request.serve::<api::DescribeClusterRequest>(call).await,
             ApiKey::DescribeTopicPartitions => {
@@ -78,12 +72,7 @@ impl AdminRequest<'_> {
             ApiKey::CreateTopics => request.serve::<api::CreateTopicsRequest>(call).await,
             ApiKey::DeleteTopics => request.serve::<api::DeleteTopicsRequest>(call).await,
             ApiKey::CreatePartitions => request.serve::<api::CreatePartitionsRequest>(call).await,
-            ApiKey::DescribeConfigs => {
-                let asked: api::DescribeConfigsRequest = request.decode()?;
-                let resources = asked.resources.iter();
-                check_repetition(resources.map(|it| (it.resource_type, &it.resource_name)))?;
-                request.encode(&asked.serve(call).await)
-            }
+            ApiKey::DescribeConfigs => request.serve::<api::DescribeConfigsRequest>(call).await,
             ApiKey::AlterConfigs => request.serve::<api::AlterConfigsRequest>(call).await,
             ApiKey::IncrementalAlterConfigs => {
                 request
@@ -91,20 +80,12 @@ impl AdminRequest<'_> {
                     .await
             }
             ApiKey::DescribeTransactions => {
-                let asked: api::DescribeTransactionsRequest = request.decode()?;
-                check_repetition(&asked.transactional_ids)?;
-                request.encode(&asked.serve(call).await)
+                request
+                    .serve::<api::DescribeTransactionsRequest>(call)
+                    .await
             }
             ApiKey::ListTransactions => request.serve::<api::ListTransactionsRequest>(call).await,
-            ApiKey::DescribeProducers => {
-                let asked: api::DescribeProducersRequest = request.decode()?;
-                let partitions = asked.topics.iter().flat_map(|topic| {
-                    let partitions = topic.partition_indexes.iter();
-                    partitions.map(|partition| (&topic.name, *partition))
-                });
-                check_repetition(partitions)?;
-                request.encode(&asked.serve(call).await)
-            }
+            ApiKey::DescribeProducers => request.serve::<api::DescribeProducersRequest>(call).await,
             ApiKey::DescribeLogDirs => request.serve::<api::DescribeLogDirsRequest>(call).await,
             ApiKey::AlterReplicaLogDirs => {
                 request.serve::<api::AlterReplicaLogDirsRequest>(call).await

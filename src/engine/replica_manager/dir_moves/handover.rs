@@ -26,7 +26,7 @@ use ringmain_io::local::{Permit, oneshot};
 use ringmain_io::ring::across_threads;
 use ringmain_placement::log_dirs::DirIndex;
 use ringmain_placement::log_dirs::file::is_in_doubt;
-use ringmain_placement::log_dirs::releases::Release;
+use ringmain_placement::log_dirs::removals::Removal;
 use ringmain_storage::log::copy::CopyError;
 use ringmain_storage::log_manager::{FormerLog, moves_of};
 
@@ -117,7 +117,7 @@ impl<C: Core> Job<'_, C> {
         }
 
         let former = FormerLog::of(partition.log());
-        let release = self.source.releases.begin(partition.size_bytes());
+        let removal = self.source.removals.begin(partition.size_bytes());
         let parts = frozen.into_parts(seal, TimestampMs::now());
         shard.replicas().vacate(&self.source, key);
         self.claim.complete();
@@ -132,7 +132,7 @@ impl<C: Core> Job<'_, C> {
         let pause = monotonic_now() - begun;
         drop(turn);
         self.notify_shards(Some(former));
-        self.drop_original(image_permit, release).await;
+        self.drop_original(image_permit, removal).await;
         Ok(Ok(pause))
     }
 
@@ -202,7 +202,7 @@ impl<C: Core> Job<'_, C> {
     }
 
     /// Blocks image updates for a limited time, because a new topic may need the folder's name.
-    async fn drop_original(&self, image_permit: Permit, release: Release) {
+    async fn drop_original(&self, image_permit: Permit, removal: Removal) {
         let (partition, source) = (Rc::clone(&self.partition), Rc::clone(&self.source));
         let (paths, (done, mut deleted)) = (self.paths.clone(), oneshot());
         let may_be_last_copy = self.mover.dirs.get(self.target).failure().is_some();
@@ -214,7 +214,7 @@ impl<C: Core> Job<'_, C> {
                 } else {
                     let folder = source.using_ballast(|| partition.log().retire()).await?;
                     let delay_ms = partition.file_delete_delay_ms();
-                    (source.pending_deletions).add_folder(folder, release, delay_ms);
+                    (source.pending_deletions).add_folder(folder, removal, delay_ms);
                 }
                 paths.unmark_source(source.disk()).await
             };

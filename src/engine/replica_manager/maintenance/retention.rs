@@ -15,7 +15,7 @@ use ringmain_base::time::monotonic_now;
 use ringmain_base::{Offset, PartitionKey, TimestampMs};
 use ringmain_io::disk::Disk;
 use ringmain_io::executor;
-use ringmain_placement::log_dirs::releases::Release;
+use ringmain_placement::log_dirs::removals::Removal;
 use ringmain_storage::log_manager::Slot;
 
 /// Kafka runs the first retention check this long after startup, whatever the interval.
@@ -34,7 +34,7 @@ enum PendingDeletion {
     /// A partition's segments below its checkpointed log start.
     Segments { key: PartitionKey, below: Offset },
     /// The folder of a replica that was deleted or has moved.
-    Folder(PathBuf, Release),
+    Folder(PathBuf, Removal),
 }
 
 impl PendingDeletions {
@@ -43,8 +43,8 @@ impl PendingDeletions {
         self.0.borrow_mut().push((due, remains));
     }
 
-    pub fn add_folder(&self, dir: PathBuf, release: Release, delay_ms: u64) {
-        self.add(PendingDeletion::Folder(dir, release), delay_ms);
+    pub fn add_folder(&self, dir: PathBuf, removal: Removal, delay_ms: u64) {
+        self.add(PendingDeletion::Folder(dir, removal), delay_ms);
     }
 
     /// Returns, for each partition, the offset below which segments are pending deletion.
@@ -160,12 +160,12 @@ impl ReplicaManager {
         for remains in store.pending_deletions.take_due(now) {
             match remains {
                 PendingDeletion::Segments { key, below } => self.remove_segments(key, below).await,
-                PendingDeletion::Folder(dir, release) => {
+                PendingDeletion::Folder(dir, removal) => {
                     if let Err(error) = store.disk().remove_dir_all(&dir).await {
                         warn!(%error, dir = %dir.display(),
                             "cannot remove the files of a deleted partition; they go at the next start");
                     }
-                    drop(release);
+                    drop(removal);
                 }
             }
             executor::yield_if_needed().await;

@@ -16,7 +16,7 @@ use ringmain_io::disk::{Disk, LocalTask, local_task};
 use ringmain_io::executor;
 use ringmain_io::local::{Semaphore, join_all};
 use ringmain_io::shard_disk::ShardDisk;
-use ringmain_placement::log_dirs::releases::Release;
+use ringmain_placement::log_dirs::removals::Removal;
 use ringmain_storage::log_manager::Slot;
 use ringmain_storage::partition_files::{PARTITION_METADATA, decode_partition_metadata};
 
@@ -99,14 +99,14 @@ impl ReplicaManager {
         key: PartitionKey,
         slot: Slot<Replica>,
     ) -> LocalTask {
-        let release = store.releases.begin(match &slot {
+        let removal = store.removals.begin(match &slot {
             Slot::Online(partition) => partition.size_bytes(),
             Slot::Offline(_) => 0,
         });
         let (this, store) = (self.clone(), Rc::clone(store));
         local_task(async move {
             match &slot {
-                Slot::Online(partition) => this.retire(&store, partition, key, release).await,
+                Slot::Online(partition) => this.retire(&store, partition, key, removal).await,
                 Slot::Offline(offline) => {
                     this.0.metrics.partition_not_offline(&offline.folder);
                     this.put_aside(&store, &offline.folder, key.topic_id).await;
@@ -155,11 +155,11 @@ impl ReplicaManager {
         store: &Store,
         partition: &Partition<ShardDisk>,
         key: PartitionKey,
-        release: Release,
+        removal: Removal,
     ) {
         match store.using_ballast(|| partition.retire()).await {
             Ok(dir) => {
-                (store.pending_deletions).add_folder(dir, release, partition.file_delete_delay_ms())
+                (store.pending_deletions).add_folder(dir, removal, partition.file_delete_delay_ms())
             }
             Err(error) => {
                 warn!(%error, topic_id = %key.topic_id, partition = key.partition,

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 /// Totals in bytes since startup. They wrap.
 #[derive(Debug, Default)]
-pub struct Releases {
+pub struct Removals {
     begun: AtomicU64,
     unlinked: AtomicU64,
 }
@@ -17,8 +17,8 @@ pub struct Releases {
 /// A removed replica's bytes. To be dropped when its files are unlinked, or are known to stay.
 #[derive(Debug)]
 #[must_use]
-pub struct Release {
-    releases: Arc<Releases>,
+pub struct Removal {
+    removals: Arc<Removals>,
     bytes: u64,
 }
 
@@ -26,12 +26,12 @@ pub struct Release {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Freed(u64);
 
-impl Releases {
+impl Removals {
     /// Must be called before the replica is absent from the shard's snapshot.
-    pub fn begin(self: &Arc<Self>, bytes: u64) -> Release {
+    pub fn begin(self: &Arc<Self>, bytes: u64) -> Removal {
         self.begun.fetch_add(bytes, SeqCst);
-        let releases = Arc::clone(self);
-        Release { releases, bytes }
+        let removals = Arc::clone(self);
+        Removal { removals, bytes }
     }
 
     /// Must be called before the free space is measured.
@@ -52,9 +52,9 @@ impl Freed {
     }
 }
 
-impl Drop for Release {
+impl Drop for Removal {
     fn drop(&mut self) {
-        self.releases.unlinked.fetch_add(self.bytes, SeqCst);
+        self.removals.unlinked.fetch_add(self.bytes, SeqCst);
     }
 }
 
@@ -64,21 +64,21 @@ mod tests {
 
     #[test]
     fn bytes_count_from_their_removal_until_a_measurement_finds_them_free() {
-        let releases = Arc::new(Releases::default());
-        let before = releases.unlinked();
-        let (first, second) = (releases.begin(100), releases.begin(20));
-        assert_eq!(releases.since(before), 120);
+        let removals = Arc::new(Removals::default());
+        let before = removals.unlinked();
+        let (first, second) = (removals.begin(100), removals.begin(20));
+        assert_eq!(removals.since(before), 120);
         drop(first);
-        assert_eq!(releases.since(before), 120);
-        assert_eq!(releases.since(releases.unlinked().except(100)), 120);
-        assert_eq!(releases.since(releases.unlinked()), 20);
+        assert_eq!(removals.since(before), 120);
+        assert_eq!(removals.since(removals.unlinked().except(100)), 120);
+        assert_eq!(removals.since(removals.unlinked()), 20);
         drop(second);
-        assert_eq!(releases.since(releases.unlinked()), 0);
+        assert_eq!(removals.since(removals.unlinked()), 0);
     }
 
     #[test]
     fn files_of_other_origin_count_while_they_are_freed() {
-        let releases = Releases::default();
-        assert_eq!(releases.since(releases.unlinked().except(7)), 7);
+        let removals = Removals::default();
+        assert_eq!(removals.since(removals.unlinked().except(7)), 7);
     }
 }
