@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+from pathlib import Path
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 
@@ -10,11 +11,12 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 def install(folder, manifest, command, is_exclusive=False):
     """Runs the command unless it was done for this very manifest.
 
+    A folder as the manifest stands for the files directly in it.
     With `is_exclusive` the folder is emptied first, so that a class path never has two versions of a jar.
     """
     stamp = os.path.join(folder, "installed")
-    with open(manifest) as file:
-        wanted = file.read()
+    files = sorted(Path(manifest).iterdir()) if os.path.isdir(manifest) else [Path(manifest)]
+    wanted = "".join(it.read_text() for it in files if not it.is_dir())
     if os.path.exists(stamp):
         with open(stamp) as file:
             if file.read() == wanted:

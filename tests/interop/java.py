@@ -28,11 +28,11 @@ class Kafka:
         install(self.jars, manifest, ["mvn", "-q", "-B", "-f", manifest, *copy], is_exclusive=True)
         classes = os.path.join(self.jars, "classes")
         path = f"{self.jars}/*:{classes}"
-        for source in glob.glob(os.path.join(HERE, "java", "*.java")):
-            folder = os.path.join(classes, os.path.basename(source).removesuffix(".java"))
-            install(folder, source, ["javac", "-d", classes, "-cp", path, source])
         # Short runs on few cores: compiling well costs more than it brings.
         quick = ["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]
+        sources = os.path.join(HERE, "java")
+        javac = ["javac", *(f"-J{it}" for it in quick), "-proc:none", "-d", classes, "-cp", path]
+        install(classes, sources, javac + glob.glob(os.path.join(sources, "*.java")))
         self.plain_java = ["java", *quick, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", path]
         self.archive = os.path.join(self.jars, "classes.jsa")
         self.can_share = "sharing" in subprocess.check_output(["java", "--version"], text=True)
