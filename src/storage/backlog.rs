@@ -39,7 +39,7 @@ mod unclaimed;
 pub(crate) mod verifier;
 pub mod write_back;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -138,8 +138,6 @@ pub struct BacklogFile {
     /// Set before the entry is added to the inventory.
     entry: OnceLock<InventoryEntry>,
     expired_bytes: AtomicU64,
-    /// The part of `expired_bytes` whose logs are deleted.
-    deleted_bytes: AtomicU64,
     table: Mutex<Table>,
     blocks: Mutex<blocks::Blocks>,
     is_from_earlier_run: bool,
@@ -170,7 +168,6 @@ impl BacklogFile {
             is_pinned: AtomicBool::new(false),
             entry: OnceLock::new(),
             expired_bytes: AtomicU64::new(0),
-            deleted_bytes: AtomicU64::new(0),
             table: Mutex::new(Table::new()),
             blocks: Mutex::default(),
             is_from_earlier_run: false,
@@ -252,7 +249,7 @@ pub struct BacklogUsage {
     pub bytes: u64,
     pub files: u64,
     pub spans: u64,
-    /// The records of deleted logs, in files that are not yet removed.
+    /// The records of deleted logs, in files that will be removed without an operator.
     pub deleted_bytes: u64,
 }
 
@@ -261,7 +258,6 @@ pub struct BacklogUsage {
 pub struct Backlog {
     data_dir: PathBuf,
     spans: AtomicUsize,
-    deleted_bytes: AtomicU64,
     /// Files up to this number are written back regardless of load.
     due_through: AtomicU64,
     /// Totals of all cores since startup: bytes written as runs, and bytes that fetches read from disk for segments
@@ -291,6 +287,18 @@ struct State {
     expiring: VecDeque<(Arc<BacklogFile>, Option<TimestampMs>)>,
     /// Expired bytes in the `expiring` files, as of the last tick.
     expired_bytes: u64,
+    /// The records of deleted logs in each file that is not yet removed, by its number.
+    deleted_bytes: BTreeMap<u64, u64>,
+}
+
+impl State {
+    /// Whether the file keeps users whatever is written back.
+    fn is_stuck(&self, number: u64) -> bool {
+        self.in_use.contains(&number)
+            && (self.unclaimed.pinned.contains_key(&number)
+                || self.mismatches.is_shortened(number)
+                || self.damaged.contains(&number))
+    }
 }
 
 impl Backlog {
@@ -298,7 +306,6 @@ impl Backlog {
         Self {
             data_dir: data_dir.to_owned(),
             spans: AtomicUsize::new(0),
-            deleted_bytes: AtomicU64::new(0),
             due_through: AtomicU64::new(0),
             deferred_bytes: AtomicU64::new(0),
             read_bytes: AtomicU64::new(0),
@@ -321,11 +328,13 @@ impl Backlog {
 
     pub fn usage(&self) -> BacklogUsage {
         let state = self.state();
+        let deleted = state.deleted_bytes.iter();
+        let deleted = deleted.filter(|(number, _)| !state.is_stuck(**number));
         BacklogUsage {
             bytes: state.bytes,
             files: state.files,
             spans: self.spans.load(Ordering::Relaxed) as u64,
-            deleted_bytes: self.deleted_bytes.load(Ordering::Relaxed),
+            deleted_bytes: deleted.map(|(_, bytes)| bytes).sum(),
         }
     }
 
@@ -374,8 +383,7 @@ impl Backlog {
                 file.expired_bytes.fetch_add(bytes, Ordering::Relaxed);
             }
             if why == Release::Deleted {
-                file.deleted_bytes.fetch_add(bytes, Ordering::Relaxed);
-                self.deleted_bytes.fetch_add(bytes, Ordering::Relaxed);
+                *self.state().deleted_bytes.entry(file.number).or_default() += bytes;
             }
             self.spans.fetch_sub(1, Ordering::Relaxed);
             file.span_count.fetch_sub(1, Ordering::Relaxed);
@@ -419,12 +427,7 @@ impl Backlog {
     /// The number of the oldest file that has users, and that write-back can free.
     pub(crate) fn oldest_in_use(&self) -> Option<u64> {
         let state = self.state();
-        let mut in_use = state.in_use.iter().copied();
-        in_use.find(|it| {
-            !state.unclaimed.pinned.contains_key(it)
-                && !state.mismatches.is_shortened(*it)
-                && !state.damaged.contains(it)
-        })
+        state.in_use.iter().copied().find(|it| !state.is_stuck(*it))
     }
 
     /// Records that write-back of these spans stops at corrupt data.
@@ -473,5 +476,29 @@ impl Backlog {
         if let Some(number) = expired::due_through(&files, state.bytes) {
             self.due_through.fetch_max(number, Ordering::Relaxed);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleted_records_do_not_count_while_a_damaged_neighbour_keeps_their_file() {
+        let backlog = Backlog::new(Path::new("/data"));
+        let [damaged, sound] =
+            [(); 2].map(|()| backlog.begin_file(&BacklogSetup::SIMULATED).unwrap());
+        let neighbour = [backlog.new_span(&damaged, 0, 7)];
+        let deleted = [
+            backlog.new_span(&damaged, 0, 100),
+            backlog.new_span(&sound, 100, 120),
+        ];
+        backlog.remove_user(&damaged);
+        backlog.release(deleted, Release::Deleted);
+        assert_eq!(backlog.usage().deleted_bytes, 120);
+        backlog.note_damage(&neighbour);
+        assert_eq!(backlog.usage().deleted_bytes, 20);
+        backlog.release(neighbour, Release::Deleted);
+        assert_eq!(backlog.usage().deleted_bytes, 127);
     }
 }

@@ -224,8 +224,7 @@ impl<D: Disk> CoreBacklog<D> {
             if removed.is_ok() {
                 state.files -= 1;
                 state.bytes -= file.size_bytes.load(Ordering::Relaxed);
-                let deleted_bytes = file.deleted_bytes.load(Ordering::Relaxed);
-                (node.deleted_bytes).fetch_sub(deleted_bytes, Ordering::Relaxed);
+                state.deleted_bytes.remove(&file.number);
             } else {
                 state.unused.push(file);
                 result = removed;
