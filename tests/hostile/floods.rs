@@ -8,9 +8,13 @@ use std::thread;
 use std::time::Duration;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::{
-    DeleteGroupsRequest, DescribeConfigsRequest, DescribeGroupsRequest, JoinGroupRequest,
+    self as api, DeleteGroupsRequest, DescribeConfigsRequest, DescribeGroupsRequest,
+    JoinGroupRequest,
 };
+use kafka_protocol::protocol::Request;
 
 use super::support::calls::{create_topic, text};
 use super::support::floods::{
@@ -126,21 +130,56 @@ fn more_connections_than_files_cost_the_silent_ones_their_place() {
 #[test]
 #[ignore = "gate, release"]
 fn a_name_that_is_repeated_is_not_described_each_time() {
-    beside_a_good_client(|broker| {
-        let described = |count| {
-            let resource = DescribeConfigsResource::default()
-                .with_resource_type(4)
-                .with_resource_name(text("1"))
-                .with_configuration_keys(None);
-            let request = DescribeConfigsRequest::default().with_resources(vec![resource; count]);
+    fn check<R: Request>(broker: &Broker, version: i16, repeating: impl Fn(usize) -> R) {
+        let outcome = |count| {
             let mut wire = broker.wire();
-            wire.send(4, &request);
+            wire.send(version, &repeating(count));
             wire.outcome()
         };
-        assert!(matches!(described(2), Outcome::Responded(_)));
+        let name = std::any::type_name::<R>();
+        assert!(matches!(outcome(4), Outcome::Responded(_)), "{name}");
         if !broker.is_foreign() {
-            assert_eq!(described(50_000), Outcome::Closed);
+            assert_eq!(
+                [outcome(5), outcome(50_000)],
+                [Outcome::Closed, Outcome::Closed],
+                "{name}"
+            );
         }
+    }
+    beside_a_good_client(|broker| {
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(4)
+            .with_resource_name(text("1"))
+            .with_configuration_keys(None);
+        check(broker, 4, |n| {
+            DescribeConfigsRequest::default().with_resources(vec![resource.clone(); n])
+        });
+        let groups = |n| vec![group_id("g"); n];
+        check(broker, 5, |n| {
+            DescribeGroupsRequest::default().with_groups(groups(n))
+        });
+        check(broker, 0, |n| {
+            api::ConsumerGroupDescribeRequest::default().with_group_ids(groups(n))
+        });
+        check(broker, 1, |n| {
+            api::ShareGroupDescribeRequest::default().with_group_ids(groups(n))
+        });
+        check(broker, 0, |n| {
+            api::StreamsGroupDescribeRequest::default().with_group_ids(groups(n))
+        });
+        let group = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id("g"));
+        check(broker, 0, |n| {
+            api::DescribeShareGroupOffsetsRequest::default().with_groups(vec![group.clone(); n])
+        });
+        check(broker, 0, |n| {
+            api::DescribeTransactionsRequest::default()
+                .with_transactional_ids(vec![text("t").into(); n])
+        });
+        check(broker, 0, |n| {
+            let topic = TopicRequest::default().with_name(text("t").into());
+            api::DescribeProducersRequest::default()
+                .with_topics(vec![topic.with_partition_indexes(vec![0; n])])
+        });
     });
 }
 

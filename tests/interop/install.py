@@ -15,7 +15,7 @@ def install(folder, manifest, command, is_exclusive=False):
     With `is_exclusive` the folder is emptied first, so that a class path never has two versions of a jar.
     """
     stamp = os.path.join(folder, "installed")
-    files = sorted(Path(manifest).iterdir()) if os.path.isdir(manifest) else [Path(manifest)]
+    files = sorted(Path(manifest).glob("[!.]*")) if os.path.isdir(manifest) else [Path(manifest)]
     wanted = "".join(it.read_text() for it in files if not it.is_dir())
     if os.path.exists(stamp):
         with open(stamp) as file:

@@ -648,6 +648,40 @@ fn a_report_has_rates() {
 }
 
 #[test]
+fn a_node_with_many_replicas_reports_early_when_it_has_released_much() {
+    let replica = |partition| ReplicaLoad {
+        key: key(partition),
+        dir: 0,
+        size_bytes: 0,
+        written: 0,
+        read: 0,
+    };
+    let dirs = |released_bytes| {
+        [Dir {
+            released_bytes,
+            ..Dir::new(100 * GB, 0, 10 * GB, true)
+        }]
+    };
+    let (mut reporter, config) = (Reporter::default(), Cluster::new("abc", 3, 1).config);
+    let report = LoadReport {
+        dirs: dirs(0).into(),
+        replicas: (0..3_000).map(replica).collect(),
+        has_disk_moves: false,
+    };
+    reporter.report(Duration::ZERO, report);
+    let is_due = |intervals: u32, released_bytes| {
+        reporter.is_due(
+            config.interval() * intervals,
+            &dirs(released_bytes),
+            &config,
+        )
+    };
+    assert!(!is_due(1, GB));
+    assert!(is_due(1, GB + 1));
+    assert!(is_due(3, 0));
+}
+
+#[test]
 fn the_fixture_is_read_written_alike_and_survives_a_snapshot() {
     let stored = include_str!("../../../tests/fixtures/balancing-entries.json").trim_end();
     let entries = decode_entries(stored).unwrap();

@@ -251,24 +251,43 @@ mod tests {
         assert_eq!(next_size(0, 2 * IDLE_STEP_BYTES, false), None);
     }
 
-    #[test]
-    fn a_removed_file_counts_until_its_last_reader_has_gone() {
-        let (dir, thread) = (crate::test_dir(), FreeSpaceThread::new());
+    /// Returns a reader of a removed file of 1 MiB, and that file.
+    fn remove_while_read() -> (File, Removed) {
+        let dir = crate::test_dir();
         let path = dir.path().join("0.log");
         std::fs::write(&path, vec![7; 1 << 20]).unwrap();
-        let (reader, removed) = (File::open(&path).unwrap(), Removed::open(&path).unwrap());
+        let opened = (File::open(&path).unwrap(), Removed::open(&path).unwrap());
         std::fs::remove_file(&path).unwrap();
+        opened
+    }
+
+    fn wait_until_nothing_counts(thread: &FreeSpaceThread) {
+        let started = Instant::now();
+        while thread.queued_bytes() > 0 {
+            assert!(started.elapsed() < READER_TIME_MAX / 2);
+            thread::sleep(RECHECK_INTERVAL);
+        }
+    }
+
+    #[test]
+    fn a_removed_file_counts_until_its_last_reader_has_gone() {
+        let (thread, (reader, removed)) = (FreeSpaceThread::new(), remove_while_read());
         assert_eq!(thread.queued_bytes(), 0);
         removed.free(&thread, Scheduler::fixed(None)).unwrap();
         thread::sleep(3 * RECHECK_INTERVAL);
         // It counts twice while it returns to the queue.
         assert!([1 << 20, 2 << 20].contains(&thread.queued_bytes()));
         drop(reader);
-        let started = Instant::now();
-        while thread.queued_bytes() > 0 {
-            assert!(started.elapsed() < Duration::from_secs(60));
-            thread::sleep(RECHECK_INTERVAL);
-        }
+        wait_until_nothing_counts(&thread);
+    }
+
+    #[test]
+    fn a_removed_file_stops_counting_if_its_reader_stays() {
+        let (thread, (reader, mut removed)) = (FreeSpaceThread::new(), remove_while_read());
+        removed.removed_at -= READER_TIME_MAX;
+        removed.free(&thread, Scheduler::fixed(None)).unwrap();
+        wait_until_nothing_counts(&thread);
+        assert_eq!(reader.metadata().unwrap().len(), 1 << 20);
     }
 
     #[test]
