@@ -11,6 +11,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 QUICK = "quick"
 GATE = ("gate", "gate, alone", "gate, release", "gate, release, alone")
+LONG = ("long", "long, alone")
 
 
 @dataclass(frozen=True)
@@ -68,7 +69,7 @@ def find_strays(suites: list[Suite], tests: list[Test]) -> list[str]:
     """Tests, and files with tests, that no tier runs."""
     script = (ROOT / ".ci/long").read_text()
     stages = re.findall(r"\.ci/tests long --stage ([\w-]+)", script)
-    tiers = [QUICK, *GATE, *(f"long: {it}" for it in sorted(set(stages)))]
+    tiers = [QUICK, *GATE, *LONG, *(f"long: {it}" for it in sorted(set(stages)))]
     strays = [f"{it}: give its #[ignore] a reason out of {tiers[1:]}" for it in tests if it.tier not in tiers]
 
     compiled = {ROOT / f"tests/{it}.rs" for it in re.findall(r"--test (\w+)", script)}

@@ -110,7 +110,7 @@ fn balancing_seeds_keep_the_invariants() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn pinned_seeds_reach_every_event() {
     run_pinned(
         &[3, 27, 41],

@@ -186,7 +186,7 @@ fn a_transaction_opens_only_in_a_topic_that_its_coordinator_knows() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn the_ledger_catches_broken_rules_of_coordinators() {
     use Flaw::{LoadBeforeCommit, NoResumeAfterLoad, OutputBeforeCommit};
     let rows = [

@@ -67,7 +67,7 @@ fn move_seeds_keep_the_invariants() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn pinned_seeds_reach_every_event() {
     let expected = [
         "core move",

@@ -348,7 +348,7 @@ fn a_retry_after_a_failover_has_its_first_offset_and_its_abort_hides_it() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn the_invariants_catch_broken_rules_in_these_scenarios() {
     let lacks_records = "an electable replica lacks committed records";
     assert_caught(

@@ -182,7 +182,7 @@ pub fn run_seeds(test: &str, count: u64, run: fn(u64) -> Cluster) {
 
 /// Also in a process that has run no other seed before, and that has other addresses and another real time.
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn the_same_seed_gives_the_same_trace() {
     let trace_of = |seed| {
         let lines = isolated(|| {
@@ -228,7 +228,7 @@ fn the_same_seed_gives_the_same_trace() {
 
 /// Flaws that need a rare order of events have scripted scenarios instead.
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn random_runs_catch_broken_rules() {
     let lacks_records = "an electable replica lacks committed records";
     let rows = [

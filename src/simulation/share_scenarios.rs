@@ -195,7 +195,7 @@ fn share_seeds_keep_the_invariants() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn pinned_seeds_reach_every_event() {
     let expected = [LOADED, "compacted before its acceptance"];
     run_pinned(&[10], &expected, run);

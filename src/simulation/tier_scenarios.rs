@@ -71,7 +71,7 @@ fn tiered_seeds_keep_the_invariants() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn pinned_seeds_reach_every_event() {
     run_pinned(&[1, 5], EXPECTED_EVENTS, run);
 }

@@ -136,7 +136,7 @@ fn changes_that_the_other_nodes_would_refuse_are_refused() {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "long"]
 fn the_authority_can_be_replaced_in_three_rounds_and_in_no_other_order() {
     for (peers, mutual) in [
         (Peers::TlsAndScram, CONTROLLER_KEYS),

@@ -185,7 +185,7 @@ fn a_light_load_on_32_shards_costs_the_fsyncs_of_one() {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "long"]
 fn so_does_one_with_three_replicas_on_8_shards() {
     packs_and_spreads(3, 8);
 }

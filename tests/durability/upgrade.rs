@@ -33,7 +33,7 @@ fn released_directories_open_on_the_two_cores_that_wrote_them() {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "long"]
 fn released_directories_open_on_one_core() {
     let endings = &ENDINGS[..sized(1, 2)];
     open_archives(two_cores().split(',').next().unwrap(), endings);

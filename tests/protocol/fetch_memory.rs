@@ -249,7 +249,7 @@ fn produce_and_fetch(wire: &mut Wire, topic: &str) {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "long"]
 fn slow_readers_of_large_listings_are_queued_and_block_no_other_client() {
     let broker = Settings::default().config(&config(128 * MIB, 1)).start();
     let mut other = broker.wire();

@@ -74,7 +74,7 @@ fn overtake_heavy_batch(broker: &Broker, wire: &mut Wire) -> [i32; 2] {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "long"]
 fn other_partitions_are_served_during_a_recompression() {
     let (broker, mut wire) = start();
     let sent = overtake_heavy_batch(&broker, &mut wire);
@@ -101,7 +101,7 @@ fn an_ordinary_compressed_batch_does_not_wait_for_heavy_ones() {
 }
 
 #[test]
-#[ignore = "gate, release, alone"]
+#[ignore = "long, alone"]
 fn gzip_that_is_slow_to_decode_leaves_the_executor() {
     let (broker, mut wire) = start();
     let slow = Batch::of(&["a"]).compression(GZIP).build_with(|plain| {

@@ -359,7 +359,7 @@ fn a_blocking_call_can_be_polled_any_number_of_times() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn an_executor_without_io_can_sleep_any_number_of_times() {
     let received = run(|| async {
         let _ring = crate::ring::current().unwrap();

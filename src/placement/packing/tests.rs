@@ -157,7 +157,7 @@ fn a_ramp_only_adds_cores() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn a_daily_wave_is_followed_without_overload() {
     let wave = |second: f64| 6.1 - 6.0 * (TAU * second / 86_400.0).cos();
     let mut node = Node::new();

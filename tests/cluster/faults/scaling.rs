@@ -14,7 +14,7 @@ use crate::support::batch::Batch;
 const BALLAST: [&str; 4] = ["a", "b", "c", "d"];
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "long"]
 fn clients_lose_nothing_while_the_cluster_grows_and_shrinks() {
     let mut cluster = Cluster::configure(1, None, &[("default.replication.factor", "1")]);
     cluster.revive();

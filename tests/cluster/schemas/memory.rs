@@ -33,7 +33,7 @@ fn wide_schema(number: usize) -> Value {
 }
 
 #[test]
-#[ignore = "gate, release"]
+#[ignore = "long"]
 fn many_large_registrations_at_once_wait_or_are_refused() {
     let cluster = small_node(256 * MIB);
     let registry = &cluster[1].registry();

@@ -222,7 +222,7 @@ fn power_losses_at_every_operation_lose_nothing_that_the_commit_log_has() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn kills_at_every_operation_lose_nothing_that_the_commit_log_has() {
     for (seed, kills) in seeds_and_kills() {
         let scenario = Scenario {

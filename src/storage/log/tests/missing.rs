@@ -176,7 +176,7 @@ fn every_absence_is_undone(ending: Ending) {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn whatever_is_absent_after_a_stop_can_be_put_back() {
     every_absence_is_undone(Ending::Stopped);
 }
@@ -188,7 +188,7 @@ fn whatever_is_absent_after_a_kill_in_overload_can_be_put_back() {
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn whatever_is_absent_after_a_later_kill_can_be_put_back() {
     every_absence_is_undone(Ending::KilledAfterOverload);
 }

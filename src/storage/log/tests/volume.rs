@@ -129,7 +129,7 @@ async fn reads_of(disk: &SimDisk, work: impl Future<Output = ()>) -> (u64, u64) 
 }
 
 #[test]
-#[ignore = "gate"]
+#[ignore = "long"]
 fn no_tenth_of_a_second_has_much_more_than_the_mean_of_the_writes() {
     // At 16 MB/s.
     const REQUESTS_PER_TENTH: usize = 32;
