@@ -37,10 +37,11 @@ pub async fn detect<D: Disk>(
         names => return Ok(names?.iter().any(|name| name == LOST)),
     }
     let truncations = known_count(checkpoint, logged);
-    if truncations == 0 && is_all_logged(checkpoint, logged) && !has_runs(core, key) {
+    let may_have_runs = may_have_runs(core, key, logged);
+    if truncations == 0 && is_all_logged(checkpoint, logged) && !may_have_runs {
         return Ok(false);
     }
-    if !logged.is_empty() || has_runs(core, key) {
+    if !logged.is_empty() || may_have_runs {
         spill(disk, &spill_folder(dir, key), logged).await?;
     }
     create_empty(disk, dir, key.topic_id, truncations, Some(LOST)).await?;
@@ -65,7 +66,7 @@ pub async fn require_folder<D: Disk>(
             .iter()
             .any(|it| matches!(it.kind, EntryKind::Reference(_)))
         || !(logged.is_empty() || logged.iter().any(is_first))
-        || has_runs(core, key);
+        || may_have_runs(core, key, logged);
     if !had_segments || !is_missing(&core.disk, dir).await {
         return Ok(());
     }
@@ -100,8 +101,11 @@ pub(super) async fn is_missing<D: Disk>(disk: &D, dir: &Path) -> bool {
     (disk.list_dir(dir).await).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-fn has_runs<D: Disk>(core: &CoreStorage<D>, key: PartitionKey) -> bool {
-    (core.backlog.node()).is_some_and(|node| !node.markers_of(key).is_empty())
+/// A partition's first run follows a commit log entry or a checkpoint, so a new partition has none in a missing file.
+fn may_have_runs<D: Disk>(core: &CoreStorage<D>, key: PartitionKey, logged: &[Entry]) -> bool {
+    core.backlog.node().is_some_and(|node| {
+        !node.markers_of(key).is_empty() || (!logged.is_empty() && node.may_lack_last_runs(key))
+    })
 }
 
 /// `TOPIC.TOPIC_ID.PARTITION-spill` beside the partition's folder `dir`. Startup reads it with the commit logs.

@@ -15,7 +15,8 @@ use crate::support::calls::{self, LATEST, list_offsets};
 use crate::support::waiting::TIMEOUT;
 use crate::support::{Broker, temp_dir};
 
-/// Appends records to `known-0`, the last of which are only in the commit log, and returns the log end.
+/// Appends small records to `known-0`, and returns the log end. The last are only in the commit log, or on a volume in
+/// the backlog.
 fn append_last(broker: &Broker) -> i64 {
     let mut wire = broker.wire();
     for _ in 0..30 {
@@ -80,6 +81,35 @@ fn what_was_absent_for_a_startup_is_noticed_and_can_be_put_back() {
         broker.start_again();
         assert_librdkafka_reads(&broker, end);
     }
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn a_partition_that_stayed_offline_after_a_crash_still_needs_its_last_runs() {
+    let Some(mut broker) = start("") else { return };
+    let (data, elsewhere) = (&broker.data_dir().to_owned(), temp_dir());
+    let (folder, aside) = (&data.join("known-0"), &elsewhere.path().join("aside"));
+    defer_known(&broker, &mut Load::create(&broker));
+    let end = list_offsets(&mut broker.wire(), "known", 0, LATEST).offset;
+    broker.kill();
+    let segment = &files(folder, "log").pop().unwrap();
+    fs::rename(segment, aside).unwrap();
+    assert_offline(&mut broker, segment);
+    fs::rename(aside, segment).unwrap();
+
+    let marker = &files(folder, "backlog").pop().unwrap();
+    let file = &files_with_known(data).pop().unwrap().0;
+    for path in [marker, file] {
+        fs::rename(path, aside).unwrap();
+        assert_fails("verify", data, "put it back");
+        assert_fails("write-back", data, "Nothing was changed");
+        fs::rename(aside, path).unwrap();
+    }
+    fs::rename(file, aside).unwrap();
+    assert_offline(&mut broker, file);
+    fs::rename(aside, file).unwrap();
+    broker.start_again();
+    assert_librdkafka_reads(&broker, end);
 }
 
 /// `tests/fixtures/inventory/record` says what it holds.

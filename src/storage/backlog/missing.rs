@@ -1,5 +1,6 @@
 //! Detects backlog files and backlog markers that are missing at startup, and the holes that they leave in segments.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,8 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 pub(super) struct Mismatches {
     /// See [`inventory::crashed_generation`].
     pub crashed_generation: Option<u64>,
+    /// See [`Backlog::is_unrecovered`].
+    pub unrecovered: BTreeSet<PartitionKey>,
     pub absent: Vec<Arc<BacklogFile>>,
     /// The list counts as a user of each file. Sealing a shortened file would make it look complete.
     pub shortened: Vec<Arc<BacklogFile>>,
@@ -45,7 +48,8 @@ impl Mismatches {
 #[derive(Debug)]
 pub struct MissingFile {
     pub path: PathBuf,
-    /// The file may hold records beyond the checkpoint, whose absence no scan can detect.
+    /// The file may hold records beyond the checkpoint, whose absence no scan can detect. So may any backlog file,
+    /// for a partition that has been offline since a crash.
     pub is_of_crashed_run: bool,
 }
 
@@ -68,6 +72,19 @@ impl Backlog {
     /// Whether the previous process did not stop cleanly. Valid until the inventory is corrected.
     pub(crate) fn follows_crash(&self) -> bool {
         self.state().mismatches.crashed_generation.is_some()
+    }
+
+    /// Whether the partition has a [spill folder](crate::lost), so that no startup may have opened it since a crash.
+    /// Its checkpoint is then not its end, even after a clean stop. Valid until the inventory is corrected.
+    pub(crate) fn is_unrecovered(&self, key: PartitionKey) -> bool {
+        self.state().mismatches.unrecovered.contains(&key)
+    }
+
+    /// Whether a missing file may have records of the partition beyond its checkpoint.
+    pub(crate) fn may_lack_last_runs(&self, key: PartitionKey) -> bool {
+        let mismatches = &self.state().mismatches;
+        let mut files = mismatches.absent.iter().chain(&mismatches.shortened);
+        files.any(|it| mismatches.is_of_crashed_run(it) || mismatches.unrecovered.contains(&key))
     }
 
     pub fn missing_files(&self) -> Vec<MissingFile> {
@@ -109,7 +126,8 @@ impl Backlog {
             let marker = MissingFile {
                 path: log.dir.join(marker_name(base, id)),
                 is_of_crashed_run: id.follows(log.truncations)
-                    && self.state().mismatches.is_of_crashed_run(&span.file),
+                    && (self.is_unrecovered(log.key)
+                        || self.state().mismatches.is_of_crashed_run(&span.file)),
             };
             missing.push((base, marker));
         }

@@ -44,16 +44,14 @@ pub(super) struct Evidence<D: Disk> {
     pub rescued_runs: LoggedEntries,
     pub backlog: Rc<CoreBacklog<D>>,
     pub node: Arc<Backlog>,
-    /// Keyed by file number. The value says whether the previous process crashed while writing the file.
-    pub bad_backlog: BTreeMap<u64, bool>,
+    /// The numbers of the missing and damaged backlog files.
+    pub bad_backlog: BTreeSet<u64>,
     /// The previous process's shard count, if a commit file has it.
     shard_count: Option<u16>,
     /// The folders of the cores whose commit logs have lost entries.
     incomplete_cores: Vec<PathBuf>,
     /// The partitions whose spill folders have lost entries.
     incomplete_spills: BTreeSet<PartitionKey>,
-    /// The partitions with a spill folder, which have been offline since a crash.
-    spilled: BTreeSet<PartitionKey>,
     pub bad_files: Vec<BadFile>,
     /// The files to rename, and then the inventory's entries to remove.
     pub replaced: Vec<PathBuf>,
@@ -91,11 +89,10 @@ impl<D: Disk> Evidence<D> {
             rescued_runs: LoggedEntries::default(),
             backlog: CoreBacklog::new(disk.clone()),
             node: reader.backlog(),
-            bad_backlog: BTreeMap::new(),
+            bad_backlog: BTreeSet::new(),
             shard_count: None,
             incomplete_cores: Vec::new(),
             incomplete_spills: BTreeSet::new(),
-            spilled: BTreeSet::new(),
             bad_files: Vec::new(),
             replaced: Vec::new(),
             delisted: Vec::new(),
@@ -107,7 +104,6 @@ impl<D: Disk> Evidence<D> {
         let listed = inventory::read(disk, data_dir).await?;
         this.read_cores(data_dir, &listed).await?;
         for (key, dir) in lost::spill_folders(disk, data_dir).await? {
-            this.spilled.insert(key);
             if !this.read_spill_file(&dir).await? {
                 this.incomplete_spills.insert(key);
             }
@@ -134,12 +130,12 @@ impl<D: Disk> Evidence<D> {
     /// Whether a checkpoint records where the partition's log ended. After a crash none does, and the commit log
     /// records a direct write up to a second after its acknowledgement.
     pub fn knows_end(&self, key: PartitionKey) -> bool {
-        self.has_all_checkpoints && !self.has_crashed && !self.spilled.contains(&key)
+        self.has_all_checkpoints && !self.has_crashed && !self.node.is_unrecovered(key)
     }
 
     pub fn has_bad_runs(&self, id: MarkerId) -> bool {
         let spans = self.node.found(id);
-        (spans.iter()).any(|it| self.bad_backlog.contains_key(&it.file.number))
+        (spans.iter()).any(|it| self.bad_backlog.contains(&it.file.number))
     }
 
     fn replace(&mut self, path: PathBuf, reason: impl ToString) {
@@ -283,7 +279,7 @@ impl<D: Disk> Evidence<D> {
             let Some((number, id)) = BacklogFile::parse_name(&name) else {
                 continue;
             };
-            self.bad_backlog.insert(number, file.is_of_crashed_run);
+            self.bad_backlog.insert(number);
             let is_its = |it: &&InventoryEntry| matches!(it.file, RequiredFile::Backlog { id: own, .. } if own == id);
             self.delisted.extend(listed.iter().filter(is_its));
             let Some(bytes) = self.read_whole(&file.path).await? else {

@@ -133,7 +133,7 @@ impl<D: Disk> Salvage<D> {
             })));
         }
         let (logged, rescued) = self.read_entries(&mut survey, key).await?;
-        self.check_absent_files(&mut survey, &logged, has_folder);
+        self.check_absent_files(&mut survey, key, &logged, has_folder);
         self.scan_segments(&mut survey).await?;
         self.scan_entries(&mut survey, &logged).await?;
         survey.own_piece_count = survey.pieces.len();
@@ -273,11 +273,20 @@ impl<D: Disk> Salvage<D> {
     }
 
     /// Checks for missing files that may have held the last records.
-    fn check_absent_files(&self, survey: &mut Survey, logged: &[Entry], has_folder: bool) {
+    fn check_absent_files(
+        &self,
+        survey: &mut Survey,
+        key: PartitionKey,
+        logged: &[Entry],
+        has_folder: bool,
+    ) {
         let (folder, checkpoint) = (&survey.folder, survey.checkpoint.as_ref());
         let last = folder.logs.keys().next_back().copied();
-        let is_crashed = self.evidence.bad_backlog.values().any(|it| *it);
-        if is_crashed && folder.markers.iter().any(|it| Some(it.0) >= last) {
+        let may_end_in_backlog = match has_folder {
+            true => folder.markers.iter().any(|it| Some(it.0) >= last),
+            false => !logged.is_empty(),
+        };
+        if may_end_in_backlog && self.evidence.node.may_lack_last_runs(key) {
             (survey.is_end_uncertain, survey.has_bad_file) = (true, true);
         }
         survey.has_bad_file |= !self.evidence.bad_backlog.is_empty() && !folder.markers.is_empty();

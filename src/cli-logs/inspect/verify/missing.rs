@@ -33,10 +33,13 @@ impl Verification {
         let Some(node) = backlog.node() else {
             return Ok(unmarked);
         };
-        // Files of earlier broker runs count as damage only if they leave holes, which the segment checks find.
+        // If every partition's end is known, a file counts as damage only if it leaves a hole, which the segment checks
+        // find. A partition with a spill folder may have been offline since a crash.
+        let spills = block_on(lost::spill_folders(&ReadingDisk, dir))?;
         for file in node.missing_files() {
             let what = "it is missing or shortened, and may be the only copy of acknowledged records; put it back";
-            self.add(&file.path, None, what, file.is_of_crashed_run);
+            let is_damage = file.is_of_crashed_run || !spills.is_empty();
+            self.add(&file.path, None, what, is_damage);
         }
         let mut present = HashMap::new();
         for (folder, topic, partition) in folders {
@@ -88,7 +91,6 @@ impl Verification {
             return Ok(unmarked);
         }
         // Write-back would remove the backlog data of a partition whose folder is missing.
-        let spills = block_on(lost::spill_folders(&ReadingDisk, dir))?;
         for &(topic_id, partition) in durable_states.of.keys() {
             let key = PartitionKey {
                 topic_id,

@@ -38,7 +38,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         if !self.folder.markers.is_empty() {
             let ends_in_backlog = self.folder.markers.iter().any(|it| Some(it.0) == last);
             for file in node.missing_files() {
-                if file.is_of_crashed_run && ends_in_backlog {
+                if ends_in_backlog && (file.is_of_crashed_run || node.is_unrecovered(key)) {
                     awaited.push(name_of(&file.path));
                 }
                 self.missing.push(file.path);

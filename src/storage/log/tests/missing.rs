@@ -248,6 +248,61 @@ fn a_marker_is_not_awaited_once_its_segment_is_back_with_all_runs() {
     assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
 }
 
+/// Returns a disk on which partition 0 has not been opened since a crash, and the files that its last records need.
+pub(super) fn offline_since_a_crash() -> (SimDisk, Vec<Offset>, [PathBuf; 2]) {
+    let (disk, expected) = written(Ending::KilledInOverload);
+    let dir = Path::new("/data/t-0");
+    let files = take(&disk, dir);
+    assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
+    put_back(&disk, dir, &files);
+    let last = |dir: &Path, extension: &str| {
+        let mut paths = entries(&disk, dir).unwrap().into_iter();
+        paths.rfind(|it| it.extension().is_some_and(|it| it == extension))
+    };
+    let needed = [
+        last(dir, "backlog"),
+        last(Path::new("/data/backlog"), "log"),
+    ];
+    (disk, expected, needed.map(Option::unwrap))
+}
+
+#[test]
+fn a_partition_that_stayed_offline_after_a_crash_still_needs_its_last_runs() {
+    let (whole, expected, needed) = offline_since_a_crash();
+    for path in &needed {
+        let disk = whole.kill(2);
+        let files = take(&disk, path);
+        assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]), "{path:?}");
+        put_back(&disk, path, &files);
+        assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+    }
+}
+
+/// Returns a disk on which the commit logs have the first records of each partition, and the backlog has the rest.
+pub(super) fn killed_before_a_checkpoint() -> (SimDisk, Vec<Offset>) {
+    let disk = SimDisk::new(1);
+    let ends = live(&disk, async |node| {
+        load(node, 8).await;
+        assert!(usage(node).bytes > 0);
+        ends(node)
+    });
+    (disk.kill(1), ends.unwrap())
+}
+
+#[test]
+fn a_new_folder_that_is_missing_with_the_backlog_is_not_restored_from_the_commit_log() {
+    let (disk, expected) = killed_before_a_checkpoint();
+    let paths = ["/data/t-0", "/data/backlog"].map(Path::new);
+    let files = paths.map(|it| take(&disk, it));
+    for (path, files) in paths.iter().zip(&files) {
+        for _ in 0..2 {
+            assert_eq!(serve(&disk, &expected), Ok(vec![]));
+        }
+        put_back(&disk, path, files);
+    }
+    assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+}
+
 #[test]
 fn the_entries_of_an_offline_partition_outlast_the_replacement_of_its_folder() {
     let (disk, expected) = written(Ending::KilledAfterOverload);

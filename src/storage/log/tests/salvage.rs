@@ -2,7 +2,10 @@
 
 use std::ops::Range;
 
-use super::missing::{Ending, PARTITIONS, entries, live, now, take, written};
+use super::missing::{
+    Ending, PARTITIONS, entries, killed_before_a_checkpoint, live, now, offline_since_a_crash,
+    take, written,
+};
 use super::node::{batch_of, folder, key, placement};
 use super::*;
 use crate::salvage::{ASIDE_PREFIX, Action, Peers, Replica, SEGMENT_OFFSETS_MAX, Salvage};
@@ -177,6 +180,25 @@ fn what_a_stop_or_a_power_loss_leaves_needs_no_salvage() {
         let disk = written(ending).0.crash(4);
         assert_eq!(salvage_all(&disk), <[Shown; 3]>::default(), "{ending:?}");
     }
+}
+
+#[test]
+fn a_partition_that_stayed_offline_after_a_crash_reuses_no_offset() {
+    let (whole, expected, needed) = offline_since_a_crash();
+    for path in &needed {
+        let disk = whole.kill(2);
+        harm(&disk, path, Harm::Removed);
+        assert_salvaged(&disk, &expected, &salvage_all(&disk));
+    }
+}
+
+#[test]
+fn a_new_folder_that_is_lost_with_the_backlog_reuses_no_offset() {
+    let (disk, expected) = killed_before_a_checkpoint();
+    for path in ["/data/t-0", "/data/backlog"] {
+        take(&disk, Path::new(path));
+    }
+    assert_salvaged(&disk, &expected, &salvage_all(&disk));
 }
 
 /// A segment without runs, so that its own file has the damage.
