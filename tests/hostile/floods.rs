@@ -10,6 +10,7 @@ use std::time::Duration;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
     self as api, DeleteGroupsRequest, DescribeConfigsRequest, DescribeGroupsRequest,
     JoinGroupRequest,
@@ -170,6 +171,10 @@ fn a_name_that_is_repeated_is_not_described_each_time() {
         let group = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group_id("g"));
         check(broker, 0, |n| {
             api::DescribeShareGroupOffsetsRequest::default().with_groups(vec![group.clone(); n])
+        });
+        let group = OffsetFetchRequestGroup::default().with_group_id(group_id("g"));
+        check(broker, 8, |n| {
+            api::OffsetFetchRequest::default().with_groups(vec![group.clone(); n])
         });
         check(broker, 0, |n| {
             api::DescribeTransactionsRequest::default()

@@ -16,7 +16,7 @@ use ringmain_base::log::error;
 
 use super::admin::features;
 use super::authorization::members::{refuse_join, refuse_sync};
-use super::authorization::{Call, Rule, check_repetition};
+use super::authorization::{Call, Rule};
 use super::context::RequestContext;
 use super::groups::members;
 use super::throttling::Meter;
@@ -347,11 +347,7 @@ async fn route_request(
         ApiKey::LeaveGroup => request.serve::<api::LeaveGroupRequest>(call).await,
         ApiKey::OffsetCommit => request.serve::<api::OffsetCommitRequest>(call).await,
         ApiKey::TxnOffsetCommit => request.serve::<api::TxnOffsetCommitRequest>(call).await,
-        ApiKey::OffsetFetch => {
-            let asked: api::OffsetFetchRequest = request.decode()?;
-            check_repetition(asked.groups.iter().map(|it| &it.group_id))?;
-            request.encode(&asked.serve(call).await)
-        }
+        ApiKey::OffsetFetch => request.serve::<api::OffsetFetchRequest>(call).await,
         ApiKey::FindCoordinator => request.serve::<api::FindCoordinatorRequest>(call).await,
         ApiKey::Metadata => request.serve::<api::MetadataRequest>(call).await,
         ApiKey::ListOffsets => request.serve::<api::ListOffsetsRequest>(call).await,

@@ -108,7 +108,7 @@ impl<R: AdminRule> Rule for R {
 }
 
 /// See [`ENTITY_REPEATS_MAX`].
-pub(super) fn check_repetition<T: Ord>(names: impl IntoIterator<Item = T>) -> Result<(), String> {
+fn check_repetition<T: Ord>(names: impl IntoIterator<Item = T>) -> Result<(), String> {
     let mut times: BTreeMap<T, usize> = BTreeMap::new();
     for name in names {
         let times = times.entry(name).or_default();

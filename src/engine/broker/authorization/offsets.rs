@@ -24,7 +24,7 @@ use kafka_protocol::messages::{
 };
 use uuid::Uuid;
 
-use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, distinct};
+use super::{Call, GROUP_DENIED, Rule, TOPIC_DENIED, check_repetition, distinct};
 use crate::broker::errors::ResponseError;
 use crate::broker::groups::group_offsets;
 use crate::broker::groups::topic_ids::TopicIds;
@@ -128,6 +128,10 @@ impl Rule for TxnOffsetCommitRequest {
 }
 
 impl Rule for OffsetFetchRequest {
+    fn validate(&self) -> Result<(), String> {
+        check_repetition(self.groups.iter().map(|it| &it.group_id))
+    }
+
     async fn serve(self, call: Call<'_>) -> Self::Response {
         match call.version() {
             ..8 => fetch_of_one_group(self, call).await,
