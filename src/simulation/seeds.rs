@@ -198,7 +198,7 @@ fn the_same_seed_gives_the_same_trace() {
     };
     // Groups draw the most kinds of random values.
     let seeds = (0..).filter(|it| Plan::random(*it).has_coordinators());
-    for seed in seeds.take(sized(1, 10)) {
+    for seed in seeds.take(10) {
         let own = trace_of(seed);
         assert!(own.len() > 500, "seed {seed} has only {} events", own.len());
         let output = Command::new(std::env::current_exe().unwrap())

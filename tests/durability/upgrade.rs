@@ -14,7 +14,7 @@ use std::process::Command;
 use crate::support::backlog::{backlog_files, files, format};
 use crate::support::batch::HEADER_BYTES;
 use crate::support::{
-    Settings, broker_binary, lacks_own_process, pair_of_cores, sized, skip, temp_dir, two_cores,
+    Settings, broker_binary, lacks_own_process, pair_of_cores, skip, temp_dir, two_cores,
 };
 use manifest::Manifest;
 
@@ -28,15 +28,14 @@ pub const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures"
 #[ignore = "gate, release"]
 fn released_directories_open_on_the_two_cores_that_wrote_them() {
     if pair_of_cores().is_some() {
-        open_archives(&two_cores(), &ENDINGS);
+        open_archives(&two_cores());
     }
 }
 
 #[test]
 #[ignore = "long"]
 fn released_directories_open_on_one_core() {
-    let endings = &ENDINGS[..sized(1, 2)];
-    open_archives(two_cores().split(',').next().unwrap(), endings);
+    open_archives(two_cores().split(',').next().unwrap());
 }
 
 #[test]
@@ -146,13 +145,13 @@ fn format_3_has_runs_of_rolled_and_active_segments_in_sealed_and_unsealed_files(
     );
 }
 
-fn open_archives(cores: &str, endings: &[&str]) {
+fn open_archives(cores: &str) {
     if lacks_own_process(&skip::current_test()) {
         return;
     }
     let mut archives = files(Path::new(FIXTURES), "gz");
     archives.retain(|path| {
-        endings
+        ENDINGS
             .iter()
             .any(|end| path.to_string_lossy().ends_with(end))
     });
