@@ -37,7 +37,7 @@ pub async fn detect<D: Disk>(
         names => return Ok(names?.iter().any(|name| name == LOST)),
     }
     let truncations = known_count(checkpoint, logged);
-    let may_have_runs = may_have_runs(core, key, logged);
+    let may_have_runs = has_runs(core, key) || may_lack_runs(core, key, checkpoint, logged);
     if truncations == 0 && is_all_logged(checkpoint, logged) && !may_have_runs {
         return Ok(false);
     }
@@ -52,7 +52,7 @@ pub async fn detect<D: Disk>(
 /// old one.
 ///
 /// # Errors
-/// The folder is missing, and had segments.
+/// The folder is missing, and may have had segments.
 pub async fn require_folder<D: Disk>(
     core: &CoreStorage<D>,
     dir: &Path,
@@ -66,14 +66,21 @@ pub async fn require_folder<D: Disk>(
             .iter()
             .any(|it| matches!(it.kind, EntryKind::Reference(_)))
         || !(logged.is_empty() || logged.iter().any(is_first))
-        || may_have_runs(core, key, logged);
-    if !had_segments || !is_missing(&core.disk, dir).await {
-        return Ok(());
+        || has_runs(core, key);
+    let problem = match had_segments {
+        true => "and had acknowledged records. Stop the node and put it back",
+        false if may_lack_runs(core, key, checkpoint, logged) => {
+            "and so is a backlog file that may have its records. Stop the node and put back the files that its log names"
+        }
+        false => return Ok(()),
+    };
+    match is_missing(&core.disk, dir).await {
+        true => Err(format!(
+            "{} is missing, {problem}, or {SALVAGE_ADVICE}",
+            dir.display()
+        )),
+        false => Ok(()),
     }
-    Err(format!(
-        "{} is missing, and had acknowledged records. Stop the node and put it back, or {SALVAGE_ADVICE}",
-        dir.display()
-    ))
 }
 
 /// Returns the partitions whose folders are durable in a data directory, according to its checkpoints and inventory.
@@ -101,11 +108,19 @@ pub(super) async fn is_missing<D: Disk>(disk: &D, dir: &Path) -> bool {
     (disk.list_dir(dir).await).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-/// A partition's first run follows a commit log entry or a checkpoint, so a new partition has none in a missing file.
-fn may_have_runs<D: Disk>(core: &CoreStorage<D>, key: PartitionKey, logged: &[Entry]) -> bool {
-    core.backlog.node().is_some_and(|node| {
-        !node.markers_of(key).is_empty() || (!logged.is_empty() && node.may_lack_last_runs(key))
-    })
+fn has_runs<D: Disk>(core: &CoreStorage<D>, key: PartitionKey) -> bool {
+    (core.backlog.node()).is_some_and(|node| !node.markers_of(key).is_empty())
+}
+
+/// Whether a missing backlog file may have the partition's last records. A first run always follows a commit log entry.
+fn may_lack_runs<D: Disk>(
+    core: &CoreStorage<D>,
+    key: PartitionKey,
+    checkpoint: Option<&PartitionCheckpoint>,
+    logged: &[Entry],
+) -> bool {
+    (!logged.is_empty() || checkpoint.is_some_and(PartitionCheckpoint::has_segments))
+        && (core.backlog.node()).is_some_and(|node| node.may_lack_last_runs(key))
 }
 
 /// `TOPIC.TOPIC_ID.PARTITION-spill` beside the partition's folder `dir`. Startup reads it with the commit logs.

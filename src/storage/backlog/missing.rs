@@ -81,7 +81,7 @@ impl Backlog {
     }
 
     /// Whether a missing file may have records of the partition beyond its checkpoint.
-    pub(crate) fn may_lack_last_runs(&self, key: PartitionKey) -> bool {
+    pub fn may_lack_last_runs(&self, key: PartitionKey) -> bool {
         let mismatches = &self.state().mismatches;
         let mut files = mismatches.absent.iter().chain(&mismatches.shortened);
         files.any(|it| mismatches.is_of_crashed_run(it) || mismatches.unrecovered.contains(&key))

@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | 1 | [`StartupReader::read`](super::StartupReader::read), `open_all`, `finish_recovery` | the old commit logs' batches are in flushed segments or spill files |
 //! | 2 | `save_first_checkpoint` | every partition is in a checkpoint of this generation, and unneeded backlog runs are released |
-//! | 3 | `start_commit_log` | the old checkpoints and commit logs are gone |
+//! | 3 | `start_commit_log` | the old checkpoints and commit logs are gone, and so are the spill folders of recovered logs |
 
 use std::io;
 use std::rc::Rc;
@@ -99,8 +99,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     pub async fn finish_recovery(&self, found: StartupScan) -> Result<(), String> {
         self.quarantine(found.logged).await?;
         self.spill_wal_only().await?;
-        let reviewed = self.review_spill_folders().await;
-        reviewed.map_err(|error| format!("cannot remove a spill folder: {error}"))
+        let awaited = self.await_spilled().await;
+        awaited.map_err(|error| format!("cannot list the spill folders: {error}"))
     }
 
     /// Spills the entries of offline logs beside their folders, and into those that exist. Batches of unknown topics
@@ -220,6 +220,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// Starts this generation's commit log, and logs the WAL-only batches in it.
     pub async fn start_commit_log(self: &Rc<Self>) -> io::Result<()> {
         self.write_checkpoint().await?;
+        self.discard_unneeded_spills().await?;
         let (storage, setup, core_dir) = (&self.storage, &self.setup, self.core_dir());
         let this = Rc::clone(self);
         let before_reuse = Box::new(move |released_group| -> LocalResult<()> {

@@ -33,15 +33,7 @@ impl Verification {
         let Some(node) = backlog.node() else {
             return Ok(unmarked);
         };
-        // If every partition's end is known, a file counts as damage only if it leaves a hole, which the segment checks
-        // find. A partition with a spill folder may have been offline since a crash.
-        let spills = block_on(lost::spill_folders(&ReadingDisk, dir))?;
-        for file in node.missing_files() {
-            let what = "it is missing or shortened, and may be the only copy of acknowledged records; put it back";
-            let is_damage = file.is_of_crashed_run || !spills.is_empty();
-            self.add(&file.path, None, what, is_damage);
-        }
-        let mut present = HashMap::new();
+        let (mut present, mut may_lack_last_runs) = (HashMap::new(), false);
         for (folder, topic, partition) in folders {
             let text = std::fs::read_to_string(folder.join(PARTITION_METADATA));
             let written = text.ok().and_then(|it| decode_partition_metadata(&it).ok());
@@ -58,6 +50,7 @@ impl Verification {
                 .iter()
                 .filter_map(|it| parse_marker_name(it))
                 .collect();
+            may_lack_last_runs |= !markers.is_empty() && node.may_lack_last_runs(key);
             let is_compacted = names.iter().any(|it| it == COMPACTION_CHECKPOINT);
             let truncation = block_on(Truncation::read(&ReadingDisk, folder, TRUNCATION));
             let promise = durable_states
@@ -87,10 +80,21 @@ impl Verification {
                 }
             }
         }
+        // Other files count as damage only if they leave holes, which the segment checks find.
+        for file in node.missing_files() {
+            let what = "it is missing or shortened, and may be the only copy of acknowledged records; put it back";
+            self.add(
+                &file.path,
+                None,
+                what,
+                file.is_of_crashed_run || may_lack_last_runs,
+            );
+        }
         if !self.is_only_marked {
             return Ok(unmarked);
         }
         // Write-back would remove the backlog data of a partition whose folder is missing.
+        let spills = block_on(lost::spill_folders(&ReadingDisk, dir))?;
         for &(topic_id, partition) in durable_states.of.keys() {
             let key = PartitionKey {
                 topic_id,

@@ -48,7 +48,7 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
             key,
             dir: self.dir,
             markers: &self.folder.markers,
-            truncations: self.fencing.count,
+            truncations: self.fencing.entries_from,
             kept_from: log_start.max(self.compaction.gaps_below),
         };
         let markers = node.missing_markers(&core.disk, outline).await;

@@ -9,6 +9,7 @@ use crate::log_manager::StartupReader;
 use crate::log_manager::salvage::INCOMPLETE;
 use crate::lost;
 use ringmain_base::ShardId;
+use ringmain_base::testing::sized;
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_io::sim_executor::SimExecutor;
 
@@ -20,9 +21,14 @@ pub(super) fn now<T>(work: impl Future<Output = io::Result<T>>) -> T {
 
 /// Runs one process lifetime on two cores, in which partitions may be offline.
 pub(super) fn live<T>(disk: &SimDisk, life: impl AsyncFnOnce(&Node) -> T) -> Result<T, String> {
+    try_live(disk, life).expect("the run stalled")
+}
+
+/// Returns `None` if the disk crashes first.
+fn try_live<T>(disk: &SimDisk, life: impl AsyncFnOnce(&Node) -> T) -> Option<Result<T, String>> {
     let executor = SimExecutor::new(1);
     let spawn = executor.spawn();
-    let lived = executor.run(async {
+    executor.run(async {
         let node = Node::start_tolerating(
             disk,
             &spawn,
@@ -33,8 +39,7 @@ pub(super) fn live<T>(disk: &SimDisk, life: impl AsyncFnOnce(&Node) -> T) -> Res
             |_| true,
         );
         Ok(life(&node.await?).await)
-    });
-    lived.expect("the run stalled")
+    })
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -97,10 +102,14 @@ fn put_back(disk: &SimDisk, path: &Path, files: &[(PathBuf, Vec<u8>)]) {
     }
 }
 
+fn last_file(disk: &SimDisk, dir: &Path, extension: &str) -> PathBuf {
+    let mut paths = entries(disk, dir).unwrap().into_iter();
+    let last = paths.rfind(|path| path.extension().is_some_and(|it| it == extension));
+    last.unwrap()
+}
+
 fn last_segment(disk: &SimDisk) -> PathBuf {
-    let mut paths = entries(disk, Path::new("/data/t-0")).unwrap().into_iter();
-    let is_segment = |path: &PathBuf| path.extension().is_some_and(|it| it == "log");
-    paths.rfind(is_segment).unwrap()
+    last_file(disk, Path::new("/data/t-0"), "log")
 }
 
 async fn wait_until_idle(disk: &SimDisk) {
@@ -238,9 +247,7 @@ fn a_marker_is_not_awaited_once_its_segment_is_back_with_all_runs() {
     let (disk, written_back) = (whole.kill(2), whole.kill(2));
     let (dir, segment) = (Path::new("/data/t-0"), last_segment(&disk));
     serve(&written_back, &expected).unwrap();
-    let mut paths = entries(&disk, dir).unwrap().into_iter();
-    let marker = paths.rfind(|it| it.extension().is_some_and(|it| it == "backlog"));
-    take(&disk, &marker.unwrap());
+    take(&disk, &last_file(&disk, dir, "backlog"));
     assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
     assert!(entries(&disk, dir).unwrap().contains(&dir.join(INCOMPLETE)));
     assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
@@ -255,15 +262,11 @@ pub(super) fn offline_since_a_crash() -> (SimDisk, Vec<Offset>, [PathBuf; 2]) {
     let files = take(&disk, dir);
     assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
     put_back(&disk, dir, &files);
-    let last = |dir: &Path, extension: &str| {
-        let mut paths = entries(&disk, dir).unwrap().into_iter();
-        paths.rfind(|it| it.extension().is_some_and(|it| it == extension))
-    };
     let needed = [
-        last(dir, "backlog"),
-        last(Path::new("/data/backlog"), "log"),
+        last_file(&disk, dir, "backlog"),
+        last_file(&disk, Path::new("/data/backlog"), "log"),
     ];
-    (disk, expected, needed.map(Option::unwrap))
+    (disk, expected, needed)
 }
 
 #[test]
@@ -272,18 +275,40 @@ fn a_partition_that_stayed_offline_after_a_crash_still_needs_its_last_runs() {
     for path in &needed {
         let disk = whole.kill(2);
         let files = take(&disk, path);
-        assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]), "{path:?}");
+        assert!(!serve(&disk, &expected).unwrap().contains(&0), "{path:?}");
         put_back(&disk, path, &files);
         assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
     }
 }
 
-/// Returns a disk on which the commit logs have the first records of each partition, and the backlog has the rest.
+#[test]
+fn an_interrupted_startup_does_not_forget_an_earlier_crash() {
+    let (whole, expected, [_, needed]) = offline_since_a_crash();
+    for operation in (1..).step_by(sized(5, 1)) {
+        let disk = whole.kill(2);
+        disk.crash_at(operation);
+        let is_finished = try_live(&disk, async |_| ()).is_some();
+        let disk = disk.kill(3);
+        take(&disk, &needed);
+        assert!(
+            !serve(&disk, &expected).unwrap().contains(&0),
+            "{operation}"
+        );
+        if is_finished {
+            assert!(operation > 30);
+            break;
+        }
+    }
+}
+
+/// Returns a disk on which the commit logs have the first records of partition 0, and the backlog has the rest.
 pub(super) fn killed_before_a_checkpoint() -> (SimDisk, Vec<Offset>) {
     let disk = SimDisk::new(1);
     let ends = live(&disk, async |node| {
-        load(node, 8).await;
-        assert!(usage(node).bytes > 0);
+        while !node.partitions[0].log().has_markers() {
+            load(node, 1).await;
+        }
+        load(node, 3).await;
         ends(node)
     });
     (disk.kill(1), ends.unwrap())
@@ -296,7 +321,7 @@ fn a_new_folder_that_is_missing_with_the_backlog_is_not_restored_from_the_commit
     let files = paths.map(|it| take(&disk, it));
     for (path, files) in paths.iter().zip(&files) {
         for _ in 0..2 {
-            assert_eq!(serve(&disk, &expected), Ok(vec![]));
+            assert!(!serve(&disk, &expected).unwrap().contains(&0));
         }
         put_back(&disk, path, files);
     }
@@ -354,28 +379,50 @@ fn an_offline_partition_takes_no_more_space_and_its_runs_go_with_its_topic() {
     lived.unwrap();
 }
 
+/// Replaces the missing folder of partition 0 with an empty one, as for a replica with peers.
+fn replace_lost_folder(disk: &SimDisk, dir: &Path) {
+    let executor = SimExecutor::new(1);
+    let core = CoreStorage::new(disk.clone(), executor.spawn(), 5_000, 100_000, 3);
+    let detected = executor.run(async {
+        let reader = StartupReader::new(Path::new("/data"), 1, |_, _, _| ShardId(0));
+        let found = reader.read(disk, ShardId(0), None).await.unwrap();
+        core.backlog.attach(reader.backlog());
+        let id = (key(0).topic_id, 0);
+        let checkpoint = found.checkpoints.partitions.get(&id);
+        let logged = found.logged.partitions.get(&id).map_or(&[][..], |it| it);
+        lost::detect(&core, dir, key(0), checkpoint, logged).await
+    });
+    assert!(detected.unwrap().unwrap());
+}
+
+#[test]
+fn a_folder_that_is_put_back_after_its_replacement_still_needs_its_last_runs() {
+    let (whole, expected) = written(Ending::KilledInOverload);
+    let (dir, emptied) = (
+        Path::new("/data/t-0"),
+        [Offset::ZERO, expected[1], expected[2]],
+    );
+    for path in [
+        &last_file(&whole, dir, "backlog"),
+        Path::new("/data/backlog"),
+    ] {
+        let disk = whole.kill(2);
+        let (needed, files) = (take(&disk, path), take(&disk, dir));
+        replace_lost_folder(&disk, dir);
+        serve(&disk, &emptied).unwrap();
+        put_back(&disk, dir, &files);
+        assert!(!serve(&disk, &expected).unwrap().contains(&0), "{path:?}");
+        put_back(&disk, path, &needed);
+        assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+    }
+}
+
 #[test]
 fn a_folder_can_be_put_back_in_place_of_the_empty_replica_that_replaced_it() {
     let (disk, expected) = written(Ending::KilledAfterOverload);
     let dir = Path::new("/data/t-0");
     let files = take(&disk, dir);
-    let executor = SimExecutor::new(1);
-    let core = CoreStorage::new(disk.clone(), executor.spawn(), 5_000, 100_000, 3);
-    let detected = executor.run(async {
-        let reader = StartupReader::new(Path::new("/data"), 1, |_, _, _| ShardId(0));
-        let found = reader.read(&disk, ShardId(0), None).await.unwrap();
-        let id = (key(0).topic_id, 0);
-        let checkpoint = found.checkpoints.partitions.get(&id);
-        lost::detect(
-            &core,
-            dir,
-            key(0),
-            checkpoint,
-            &found.logged.partitions[&id],
-        )
-        .await
-    });
-    assert!(detected.unwrap().unwrap());
+    replace_lost_folder(&disk, dir);
     for _ in 0..2 {
         let emptied = [Offset::ZERO, expected[1], expected[2]];
         assert_eq!(serve(&disk, &emptied), Ok(PARTITIONS.to_vec()));
