@@ -10,6 +10,7 @@ use crate::log_manager::salvage::INCOMPLETE;
 use crate::lost;
 use ringmain_base::ShardId;
 use ringmain_base::testing::sized;
+use ringmain_io::scheduler::PIECE_BYTES;
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_io::sim_executor::SimExecutor;
 
@@ -304,11 +305,20 @@ fn an_interrupted_startup_does_not_forget_an_earlier_crash() {
 /// Returns a disk on which the commit logs have the first records of partition 0, and the backlog has the rest.
 pub(super) fn killed_before_a_checkpoint() -> (SimDisk, Vec<Offset>) {
     let disk = SimDisk::new(1);
+    // On a volume, a log gets its first file without a direct write, which the inventory would list.
+    disk.set_piece_bytes(Some(PIECE_BYTES));
     let ends = live(&disk, async |node| {
-        while !node.partitions[0].log().has_markers() {
-            load(node, 1).await;
+        let log = node.partitions[0].log();
+        node.force_overload(true);
+        node.tick();
+        for _ in 0..30 {
+            let batch = batch_at(log.log_end_offset(), 1, 100);
+            log.append(batch, TimestampMs(1_000)).unwrap();
+            log.wait_durable(log.log_end_offset()).await.unwrap();
+            wait_until_idle(&disk).await;
         }
-        load(node, 3).await;
+        assert!(node.storage(0).backlog.deferred_bytes.get() > 0);
+        assert!(!log.is_folder_announced());
         ends(node)
     });
     (disk.kill(1), ends.unwrap())
@@ -321,11 +331,11 @@ fn a_new_folder_that_is_missing_with_the_backlog_is_not_restored_from_the_commit
     let files = paths.map(|it| take(&disk, it));
     for (path, files) in paths.iter().zip(&files) {
         for _ in 0..2 {
-            assert!(!serve(&disk, &expected).unwrap().contains(&0));
+            assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]));
         }
         put_back(&disk, path, files);
     }
-    assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()));
+    assert_eq!(live(&disk, async |node| ends(node)), Ok(expected));
 }
 
 #[test]

@@ -198,7 +198,9 @@ fn a_new_folder_that_is_lost_with_the_backlog_reuses_no_offset() {
     for path in ["/data/t-0", "/data/backlog"] {
         take(&disk, Path::new(path));
     }
-    assert_salvaged(&disk, &expected, &salvage_all(&disk));
+    assert!(salvage_all(&disk)[0].is_end_uncertain);
+    let ends = live(&disk, async |node| super::backlog::ends(node));
+    assert!(ends.unwrap()[0] > expected[0]);
 }
 
 /// A segment without runs, so that its own file has the damage.
