@@ -169,8 +169,10 @@ fn bursts_are_judged_whatever_the_mean_rate() {
 #[test]
 #[ignore = "gate, release"]
 fn compression_is_advised_only_where_it_saves() {
+    // One batch, however slow the producer is. A small one would compress less, or not at all.
+    const ONE_BATCH: &str = "batch.num.messages=1000 linger.ms=20000";
     let broker = Broker::start();
-    let mut load = Load::new(1000, "");
+    let mut load = Load::new(1000, ONE_BATCH);
     load.value = |it| format!(r#"{{"order":{it},"status":"shipped","country":"AT"}}"#).into();
     let (before, load) = load.advised(&broker, "compression.type");
     assert_eq!(before["codecs"], json!({"none": 1.0}));
@@ -181,7 +183,7 @@ fn compression_is_advised_only_where_it_saves() {
     let promised: Value = gain.split(' ').nth(1).unwrap().parse().unwrap();
     assert_near(&promised, 100.0 - 100.0 / ratio, 0.05);
 
-    let mut load = Load::new(1000, "compression.type=zstd");
+    let mut load = Load::new(1000, ONE_BATCH).with("compression.type=zstd");
     // Not quite random: librdkafka sends a batch uncompressed if that is smaller.
     load.value = |it| random(it, 495).iter().map(|byte| *byte.max(&13)).collect();
     let (report, load) = load.advised(&broker, "compression.type");
