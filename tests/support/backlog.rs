@@ -83,13 +83,21 @@ impl Load {
     pub fn defer(&mut self, partitions: &[&str], mut write: impl FnMut()) {
         wait_until("records in the backlog", || {
             self.overload();
-            (0..8).for_each(|_| write());
-            let are_marked = partitions
-                .iter()
-                .all(|it| is_marked(&self.data_dir.join(it)));
-            (0..8).for_each(|_| write());
-            are_marked
+            (0..16).for_each(|_| write());
+            partitions.iter().all(|it| self.has_runs(it))
         });
+    }
+
+    /// A marker alone does not tell, because the overload may end right after its creation. Runs carry its id.
+    fn has_runs(&self, partition: &str) -> bool {
+        let Some(marker) = files(&self.data_dir.join(partition), "backlog").pop() else {
+            return false;
+        };
+        let id = marker.to_str().unwrap().rsplit('.').nth(1).unwrap();
+        let id = u64::from_str_radix(id, 16).unwrap().to_be_bytes();
+        let newest_first = backlog_files(&self.data_dir).into_iter().rev();
+        let mut contents = newest_first.filter_map(|path| fs::read(path).ok());
+        contents.any(|bytes| memchr::memmem::find(&bytes, &id).is_some())
     }
 }
 
