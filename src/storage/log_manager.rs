@@ -120,6 +120,8 @@ pub struct LogManager<D: Disk, L> {
     write_back: write_back::WriteBack,
     /// Ticks since unclaimed runs were last checked.
     ticks_since_release: Cell<u32>,
+    /// The spill folders that the last phase of startup removes.
+    unneeded_spills: RefCell<Vec<PathBuf>>,
     has_failed: Cell<bool>,
 }
 
@@ -135,6 +137,7 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
             checkpoints: Checkpoints::new(),
             write_back: Default::default(),
             ticks_since_release: Cell::new(0),
+            unneeded_spills: RefCell::default(),
             has_failed: Cell::new(false),
         })
     }

@@ -135,9 +135,12 @@ pub async fn spill_folders<D: Disk>(
     data_dir: &Path,
 ) -> io::Result<Vec<(PartitionKey, PathBuf)>> {
     let names = disk.list_dir(data_dir).await?.into_iter();
-    let folders =
-        names.filter_map(|it| Some((parse_key_aside(&it, SPILL_SUFFIX)?, data_dir.join(it))));
+    let folders = names.filter_map(|it| Some((parse_spill_folder(&it)?, data_dir.join(it))));
     Ok(folders.collect())
+}
+
+pub(super) fn parse_spill_folder(name: &str) -> Option<PartitionKey> {
+    parse_key_aside(name, SPILL_SUFFIX)
 }
 
 /// Creates a replica's folder with the empty file `marker`, given the truncation count of its former folder. As after a

@@ -22,7 +22,7 @@ pub(super) struct Mismatches {
     /// See [`inventory::crashed_generation`].
     pub crashed_generation: Option<u64>,
     /// See [`Backlog::is_unrecovered`].
-    pub unrecovered: BTreeSet<PartitionKey>,
+    unrecovered: BTreeSet<PartitionKey>,
     pub absent: Vec<Arc<BacklogFile>>,
     /// The list counts as a user of each file. Sealing a shortened file would make it look complete.
     pub shortened: Vec<Arc<BacklogFile>>,
@@ -72,6 +72,11 @@ impl Backlog {
     /// Whether the previous process did not stop cleanly. Valid until the inventory is corrected.
     pub(crate) fn follows_crash(&self) -> bool {
         self.state().mismatches.crashed_generation.is_some()
+    }
+
+    /// Must be called with the partitions that have a spill folder, before any log is opened or examined.
+    pub fn note_unrecovered(&self, keys: impl IntoIterator<Item = PartitionKey>) {
+        self.state().mismatches.unrecovered.extend(keys);
     }
 
     /// Whether the partition has a [spill folder](crate::lost), so that no startup may have opened it since a crash.

@@ -18,7 +18,6 @@ use super::{Backlog, BacklogFile};
 use crate::commit::ReplayError;
 use crate::error::TORN_TAIL_CAUSES;
 use crate::inventory::{self, RequiredFile};
-use crate::lost;
 use ringmain_base::{PartitionKey, ShardId};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_io::local::join_all;
@@ -102,10 +101,7 @@ impl BacklogReader {
         let mut files: BTreeMap<(u64, u64), Listed> = files.collect();
         let entries = inventory::read(disk, &self.backlog.data_dir).await;
         let entries = entries.map_err(failed)?;
-        let spills = lost::spill_folders(disk, &self.backlog.data_dir).await;
-        let spills = spills.map_err(failed)?;
         let mut state = self.backlog.state();
-        state.mismatches.unrecovered = spills.into_iter().map(|(key, _)| key).collect();
         state.mismatches.crashed_generation = inventory::crashed_generation(&entries, generation);
         for entry in entries {
             let RequiredFile::Backlog {

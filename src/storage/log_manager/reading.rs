@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::lost::parse_spill_folder;
 use ringmain_base::log::warn;
 use tokio::sync::OnceCell;
 
@@ -119,7 +120,10 @@ impl StartupReader {
             &shard_of,
         )
         .await;
-        let names = disk.list_dir(&self.data_dir).await.unwrap_or_default();
+        let names = disk.list_dir(&self.data_dir).await;
+        let names = names.map_err(|it| format!("cannot list {}: {it}", self.data_dir.display()))?;
+        let spilled = names.iter().filter_map(|it| parse_spill_folder(it));
+        self.backlog().note_unrecovered(spilled);
         for shard in (0..=u16::MAX).map(ShardId) {
             let dir = checkpoint::core_dir(&self.data_dir, shard);
             if !names.iter().any(|name| dir.ends_with(name)) {

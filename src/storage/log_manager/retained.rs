@@ -3,7 +3,6 @@
 //! missing folder.
 
 use std::io;
-use std::path::PathBuf;
 use std::rc::Rc;
 
 use ringmain_base::log::{debug, warn};
@@ -48,20 +47,16 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
         })
     }
 
-    async fn own_spill_folders(&self) -> io::Result<Vec<(PartitionKey, PathBuf)>> {
+    /// Decides which spill folders are still needed. Must be called at the end of startup phase 1.
+    pub(super) async fn review_spill_folders(&self) -> io::Result<()> {
         let setup = &self.setup;
-        let mut folders = lost::spill_folders(&self.storage.disk, &setup.data_dir).await?;
-        folders.retain(|(key, _)| {
-            (setup.placement)(key.topic_id, key.partition, setup.shard_count) == setup.shard
-        });
-        Ok(folders)
-    }
-
-    /// Must be called at the end of startup phase 1.
-    pub(super) async fn await_spilled(&self) -> io::Result<()> {
-        for (key, _) in self.own_spill_folders().await? {
-            if self.has_records(key) == Some(false) {
-                self.begin_awaiting(key);
+        for (key, dir) in lost::spill_folders(&self.storage.disk, &setup.data_dir).await? {
+            if (setup.placement)(key.topic_id, key.partition, setup.shard_count) != setup.shard {
+                continue;
+            }
+            match self.has_records(key) {
+                Some(false) => self.begin_awaiting(key),
+                Some(true) | None => self.unneeded_spills.borrow_mut().push(dir),
             }
         }
         Ok(())
@@ -70,10 +65,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     /// Must be called in startup phase 3. Until then, only its spill folder shows that a partition's checkpoint is not
     /// its end.
     pub(super) async fn discard_unneeded_spills(&self) -> io::Result<()> {
-        for (key, dir) in self.own_spill_folders().await? {
-            if self.has_records(key) != Some(false) {
-                self.discard(&dir).await?;
-            }
+        for dir in self.unneeded_spills.take() {
+            self.discard(&dir).await?;
         }
         Ok(())
     }

@@ -99,8 +99,8 @@ impl<D: Disk, L: ManagedLog<D>> LogManager<D, L> {
     pub async fn finish_recovery(&self, found: StartupScan) -> Result<(), String> {
         self.quarantine(found.logged).await?;
         self.spill_wal_only().await?;
-        let awaited = self.await_spilled().await;
-        awaited.map_err(|error| format!("cannot list the spill folders: {error}"))
+        let reviewed = self.review_spill_folders().await;
+        reviewed.map_err(|error| format!("cannot list the spill folders: {error}"))
     }
 
     /// Spills the entries of offline logs beside their folders, and into those that exist. Batches of unknown topics

@@ -104,6 +104,7 @@ impl<D: Disk> Evidence<D> {
         let listed = inventory::read(disk, data_dir).await?;
         this.read_cores(data_dir, &listed).await?;
         for (key, dir) in lost::spill_folders(disk, data_dir).await? {
+            this.node.note_unrecovered([key]);
             if !this.read_spill_file(&dir).await? {
                 this.incomplete_spills.insert(key);
             }

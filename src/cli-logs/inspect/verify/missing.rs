@@ -33,6 +33,8 @@ impl Verification {
         let Some(node) = backlog.node() else {
             return Ok(unmarked);
         };
+        let spills = block_on(lost::spill_folders(&ReadingDisk, dir))?;
+        node.note_unrecovered(spills.iter().map(|(key, _)| *key));
         let (mut present, mut may_lack_last_runs) = (HashMap::new(), false);
         for (folder, topic, partition) in folders {
             let text = std::fs::read_to_string(folder.join(PARTITION_METADATA));
@@ -94,7 +96,6 @@ impl Verification {
             return Ok(unmarked);
         }
         // Write-back would remove the backlog data of a partition whose folder is missing.
-        let spills = block_on(lost::spill_folders(&ReadingDisk, dir))?;
         for &(topic_id, partition) in durable_states.of.keys() {
             let key = PartitionKey {
                 topic_id,
