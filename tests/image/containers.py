@@ -15,7 +15,7 @@ from pathlib import Path
 
 SOURCE = Path(__file__).resolve().parents[2]
 CACHE = SOURCE / os.environ.get("CARGO_TARGET_DIR", "target") / "image"
-IMAGE = "ringmain:0.5.0"
+IMAGE = "ringmain:0.6.0"
 CONTAINERFILE = (SOURCE / "packaging/Containerfile").read_text()
 FINAL_STAGE = CONTAINERFILE[CONTAINERFILE.rindex("FROM debian:") :]
 BASE = FINAL_STAGE.split()[1]

@@ -1,5 +1,5 @@
 # A file as people write it for Apache Kafka's image, with only the image changed.
-x-image: &image ringmain:0.5.0
+x-image: &image ringmain:0.6.0
 
 services:
   kafka:
