@@ -39,6 +39,7 @@ use ringmain_base::limits::{
     SPLICED_AT_ONCE_BYTES_MAX, SPLICED_BYTES_MIN,
 };
 
+mod checked;
 mod eviction;
 mod lone_readers;
 mod self_test;
@@ -97,6 +98,7 @@ impl Splicer {
     pub fn plan(&mut self, source: &SpliceSource, position: u64, len: u64) {
         let block = DISK_BLOCK_BYTES as u64;
         let end = position.saturating_add(len);
+        source.revalidate_checks(&(position..end));
         let is_sequential = source.note_range(position..end) || len >= SEQUENTIAL_RANGE_BYTES_MIN;
         let scheduler = Scheduler::of(source.descriptor.device.as_ref());
         let is_scheduled = scheduler.piece_bytes().is_some();
@@ -128,9 +130,18 @@ impl Splicer {
     /// Sends the next planned range, of `len` bytes. Returns the number of bytes sent. That is less than `len` if no
     /// pipe is available or the system has no splice, and the rest is then removed from the plan.
     ///
+    /// `verify` gets each file position up to which the range has been read, before those bytes are sent. It is also
+    /// called for bytes that could not be read.
+    ///
     /// # Errors
-    /// The connection broke, or the file is shorter than the range. The stream is then in the middle of a frame.
-    pub async fn send(&mut self, socket: &Rc<Socket>, len: u64) -> io::Result<u64> {
+    /// The connection broke, the file is shorter than the range, or `verify` failed. The stream is then in the middle of
+    /// a frame.
+    pub async fn send(
+        &mut self,
+        socket: &Rc<Socket>,
+        len: u64,
+        mut verify: impl AsyncFnMut(u64) -> io::Result<()>,
+    ) -> io::Result<u64> {
         let start = self.sent_bytes;
         let end = start + len;
         while self.sent_bytes < end {
@@ -140,7 +151,8 @@ impl Splicer {
                 break;
             };
             let more = self.sent_bytes + (part.len as u64) < end;
-            match send_part(socket, part, filled.await, more, &mut self.sent_bytes).await {
+            let (filled, sent_bytes) = (filled.await, &mut self.sent_bytes);
+            match send_part(socket, part, filled, more, sent_bytes, &mut verify).await {
                 Err(error) if SPLICE.is_refusal(&error) => {
                     self.filling.clear();
                     self.planned.clear();
@@ -203,22 +215,25 @@ impl Splicer {
 async fn send_part(
     socket: &Rc<Socket>,
     mut part: Part,
-    filled: Filled,
+    mut filled: Filled,
     more: bool,
     sent_bytes: &mut u64,
+    verify: &mut impl AsyncFnMut(u64) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (mut pipe, mut filled) = filled?;
-    loop {
-        let range = part.position..part.position + filled as u64;
-        eviction::report_read(socket.peer(), &part.source, range);
-        part.position += filled as u64;
-        part.len -= filled;
-        drain(socket, &pipe, filled, more || part.len > 0, sent_bytes).await?;
+    let pipe = loop {
+        let len = filled.as_ref().map_or(part.len, |it| it.1);
+        let range = part.position..part.position + len as u64;
+        eviction::report_read(socket.peer(), &part.source, range.clone());
+        verify(range.end).await?;
+        let (pipe, _) = filled?;
+        part.position = range.end;
+        part.len -= len;
+        drain(socket, &pipe, len, more || part.len > 0, sent_bytes).await?;
         if part.len == 0 {
-            break;
+            break pipe;
         }
-        (pipe, filled) = fill(part.clone(), pipe).await?;
-    }
+        filled = fill(part.clone(), pipe).await;
+    };
     // After an error the pipe is not empty and is closed instead.
     pipe.put_back();
     FIRST_SUCCESS.call_once(|| {});
@@ -247,12 +262,17 @@ async fn fill(part: Part, pipe: Pipe) -> Filled {
     };
     let moved = device::submit(part.source.descriptor.device.as_ref(), Kind::Reply, splice).await?;
     if moved == 0 {
-        return Err(io::Error::new(
-            io::ErrorKind::UnexpectedEof,
-            "a segment file ends before the position that its partition made visible",
-        ));
+        return Err(short_file());
     }
     Ok((pipe, moved.min(part.len)))
+}
+
+/// The error for a file that ends before the range that is read from it.
+pub fn short_file() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::UnexpectedEof,
+        "a segment file ends before the position that its partition made visible",
+    )
 }
 
 /// Moves `len` bytes from the pipe to the socket, waiting while the socket takes none.

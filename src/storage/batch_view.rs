@@ -14,7 +14,7 @@ use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs,
 
 /// The bytes that the length field does not count.
 const LENGTH_OVERHEAD_BYTES: usize = 12;
-const CRC_START: usize = 21;
+pub(crate) const CRC_START: usize = 21;
 
 /// Why bytes are not a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -31,6 +31,11 @@ pub enum BatchFault {
     Checksum { stored: u32, computed: u32 },
     #[error("base offset {found} where {expected} was due")]
     BaseOffset { expected: Offset, found: Offset },
+    #[error("leader epoch {} where {} was due", found.0, expected.0)]
+    LeaderEpoch {
+        expected: LeaderEpoch,
+        found: LeaderEpoch,
+    },
 }
 
 /// One whole batch, or at least its header.
@@ -78,12 +83,16 @@ impl<'a> BatchView<'a> {
             });
         };
         let view = Self { bytes: own };
-        let stored = u32::from_be_bytes(view.array_at(17));
-        let computed = crc::crc32c(&own[CRC_START..]);
+        view.compare_checksum(crc::crc32c(&own[CRC_START..]))?;
+        Ok(view)
+    }
+
+    pub(crate) fn compare_checksum(&self, computed: u32) -> Result<(), BatchFault> {
+        let stored = u32::from_be_bytes(self.array_at(17));
         if stored != computed {
             return Err(BatchFault::Checksum { stored, computed });
         }
-        Ok(view)
+        Ok(())
     }
 
     fn array_at<const N: usize>(&self, at: usize) -> [u8; N] {

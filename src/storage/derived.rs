@@ -56,6 +56,12 @@ pub trait DerivedState: 'static {
         None
     }
 
+    /// Returns the leader epochs of the offsets `from..until`, each with the first of those offsets that it has.
+    fn epochs_in(&self, from: Offset, until: Offset) -> Vec<(LeaderEpoch, Offset)> {
+        let _ = (from, until);
+        Vec::new()
+    }
+
     /// Returns the contents of the leader epoch checkpoint for a log with these offsets, or `None` if the file is up to
     /// date.
     fn unsaved_epochs(&self, from: Offset, until: Offset) -> Option<String> {

@@ -10,6 +10,7 @@
 
 pub mod aborted;
 pub mod backlog;
+pub mod batch_check;
 pub mod batch_view;
 mod budget;
 pub mod changed;

@@ -369,6 +369,7 @@ impl<F: DiskFile> Outbound<F> {
                         true => batch.reply = reply,
                         false => {
                             batch.reply.pieces.append(&mut reply.pieces);
+                            batch.reply.checks.append(&mut reply.checks);
                             batch.reply.next.append(&mut reply.next);
                         }
                     }

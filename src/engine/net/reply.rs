@@ -1,7 +1,7 @@
 //! Sends responses. Long file ranges are spliced where the kernel supports it. Memory, including file ranges that are
-//! read ahead into memory, is sent with vectored writes.
+//! read ahead into memory, is sent with vectored writes. The batches in file ranges are [verified](checks) first.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::ops::Deref;
 use std::os::fd::{AsFd, AsRawFd};
@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::transport::Transport;
 use super::unsent::{ConnectionUnsent, ReplyCharge};
+use checks::{Checks, FileRange};
 use file_read::ReadBytes;
 pub(super) use prefetch::Prefetch;
 use read_ahead::ReadAhead;
@@ -20,7 +21,9 @@ use ringmain_base::limits::{
 };
 use ringmain_io::disk::{DiskFile, Extent};
 use ringmain_io::splice::{self, SpliceSource, Splicer};
+use ringmain_storage::batch_check::BatchCheck;
 
+mod checks;
 mod file_read;
 mod prefetch;
 mod read_ahead;
@@ -35,6 +38,8 @@ const FEW_PIECES: usize = 8;
 #[derive(Debug)]
 pub struct Reply<S> {
     pub pieces: Vec<Extent<S>>,
+    /// The checks for all file ranges among the pieces, in order. Empty for a follower, which verifies what it receives.
+    pub checks: Vec<BatchCheck>,
     /// The file ranges that the connection's next response is likely to have.
     pub next: Vec<Extent<S>>,
 }
@@ -43,6 +48,7 @@ impl<S> Reply<S> {
     pub fn new(pieces: Vec<Extent<S>>) -> Self {
         Self {
             pieces,
+            checks: Vec::new(),
             next: Vec::new(),
         }
     }
@@ -90,15 +96,15 @@ pub struct SentBytes {
 /// With `prefetch`, also starts the reads for the next response.
 pub(crate) async fn send_to_client<F: DiskFile>(
     transport: &Transport,
-    reply: Reply<F::Shared>,
+    mut reply: Reply<F::Shared>,
     charge: &ReplyCharge,
     prefetch: Option<&Prefetch<F>>,
 ) -> io::Result<SentBytes> {
     if reply.len() > SEND_QUEUE_BYTES_MIN as u64 {
         transport.limit_send_queue(charge.send_queue_bytes());
     }
-    prefetch.inspect(|it| it.expect(reply.next));
-    let mut sent = send_pieces(transport, reply.pieces, charge, prefetch, false).await?;
+    prefetch.inspect(|it| it.expect(std::mem::take(&mut reply.next)));
+    let mut sent = send_pieces(transport, reply, charge, prefetch, false).await?;
     if let Some(prefetch) = prefetch.filter(|_| sent.read + sent.spliced > 0) {
         let bytes_max;
         (sent.prefetched, bytes_max) = prefetch.end_response(sent.read);
@@ -115,12 +121,12 @@ pub(super) async fn send_to_peer<F: DiskFile>(
 ) -> io::Result<SentBytes> {
     // Not charged to the core: slow consumers must not slow replication.
     let charge = ConnectionUnsent::new(Rc::default()).charge();
-    send_pieces::<F>(transport, reply.pieces, &charge, None, true).await
+    send_pieces::<F>(transport, reply, &charge, None, true).await
 }
 
 async fn send_pieces<F: DiskFile>(
     transport: &Transport,
-    mut pieces: Vec<Extent<F::Shared>>,
+    Reply { pieces, checks, .. }: Reply<F::Shared>,
     charge: &ReplyCharge,
     prefetch: Option<&Prefetch<F>>,
     is_follower: bool,
@@ -150,47 +156,53 @@ async fn send_pieces<F: DiskFile>(
         return Ok(sent_bytes);
     }
     let socket = transport.splice_target().filter(|_| sent_bytes.read > 0);
-    let (mut splicer, mut spliced) = (Splicer::default(), Vec::new());
     let chosen = socket.map_or_else(Vec::new, |_| choose_spliced::<F>(&pieces));
     let peer = transport.socket().peer();
     let is_lone = !chosen.is_empty()
         && !is_follower
         && charge.has_spare_memory()
         && splice::is_lone_reader(peer);
-    for (at, source) in chosen {
-        if let Extent::File { position, len, .. } = pieces[at] {
-            if is_lone {
-                splice::report_direct_read(peer, &source, position..position + len);
-                continue;
-            }
-            splicer.plan(&source, position, len);
-            spliced.push((
-                at,
-                std::mem::replace(&mut pieces[at], Extent::Memory(Bytes::new())),
-            ));
+    let (mut splicer, mut chosen) = (Splicer::default(), chosen.into_iter().peekable());
+    let (mut all, mut spliced, mut direct) = (Vec::new(), Vec::new(), VecDeque::new());
+    for (at, range) in FileRange::<F>::all(&pieces) {
+        let mut source = chosen.next_if(|it| it.0 == at).map(|it| it.1);
+        if let Some(source) = source.take_if(|_| is_lone) {
+            splice::report_direct_read(peer, &source, range.bytes.clone());
         }
+        match &source {
+            Some(source) => {
+                splicer.plan(source, range.bytes.start, range.len());
+                spliced.push((at, range.clone()));
+            }
+            None => direct.push_back(range.clone()),
+        }
+        all.push((range, source));
     }
+    let checks = &mut Checks::new(all, checks, charge);
     // Direct reads continue while spliced ranges are sent, and vice versa.
     let prefetch = prefetch.filter(|_| spliced.is_empty());
-    let (mut reads, mut next) = (ReadAhead::new(&pieces, charge, prefetch), 0);
-    for (at, mut piece) in spliced {
-        write_pieces(transport, &pieces[next..at], &mut reads, copied_bytes_max).await?;
-        if let (Some(socket), Extent::File { position, len, .. }) = (socket, &mut piece) {
-            let sent = splicer.send(socket, *len).await?;
+    let (reads, mut next) = (&mut ReadAhead::new(direct, charge, prefetch), 0);
+    for (at, mut range) in spliced {
+        let before = &pieces[next..at];
+        write_pieces(transport, before, reads, checks, copied_bytes_max).await?;
+        if let Some(socket) = socket {
+            let (place, start) = (range.place, range.bytes.start);
+            let verify = async |end: u64| checks.pass(place + (end - start)).await;
+            let sent = splicer.send(socket, range.len(), verify).await?;
             sent_bytes.spliced += sent;
             sent_bytes.read -= sent;
-            *position += sent;
-            *len -= sent;
+            range.advance(sent);
         }
         // Read directly whatever could not be spliced for lack of a pipe.
-        if !piece.is_empty() {
-            let (rest, charge) = ([piece], charge.sibling());
-            let mut reads = ReadAhead::<F>::new(&rest, &charge, None);
-            write_pieces(transport, &rest, &mut reads, copied_bytes_max).await?;
+        if range.len() > 0 {
+            checks.stop_splicing(range.place);
+            let (rest, charge) = ([range.extent()], charge.sibling());
+            let reads = &mut ReadAhead::new([range].into(), &charge, None);
+            write_pieces(transport, &rest, reads, checks, copied_bytes_max).await?;
         }
-        next = at;
+        next = at + 1;
     }
-    write_pieces(transport, &pieces[next..], &mut reads, copied_bytes_max).await?;
+    write_pieces(transport, &pieces[next..], reads, checks, copied_bytes_max).await?;
     Ok(sent_bytes)
 }
 
@@ -224,6 +236,7 @@ async fn write_pieces<F: DiskFile>(
     transport: &Transport,
     pieces: &[Extent<F::Shared>],
     reads: &mut ReadAhead<'_, F>,
+    checks: &mut Checks<'_, F>,
     copied_bytes_max: usize,
 ) -> io::Result<()> {
     let mut gathered = Gathered::default();
@@ -241,7 +254,7 @@ async fn write_pieces<F: DiskFile>(
                     }
                 }
                 Extent::File { .. } => {
-                    let bytes = reads.next().await?;
+                    let bytes = reads.next(checks).await?;
                     left -= bytes.len() as u64;
                     gathered.push(Slice::Read(bytes));
                 }

@@ -179,6 +179,12 @@ impl DerivedState for Replayed {
         self.epochs.epoch_at(offset)
     }
 
+    fn epochs_in(&self, from: Offset, until: Offset) -> Vec<(LeaderEpoch, Offset)> {
+        let first = self.epochs.epoch_at(from).map(|epoch| (epoch, from));
+        let later = self.epochs.beginning_in(from.next(), until);
+        first.iter().chain(later).copied().collect()
+    }
+
     fn unsaved_epochs(&self, from: Offset, until: Offset) -> Option<String> {
         let needed = |epochs: &LeaderEpochs| {
             let mut epochs = epochs.clone();

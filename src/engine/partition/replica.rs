@@ -40,6 +40,7 @@ use super::state::{FetchRange, Isolation, PartitionState};
 use ringmain_base::{LeaderEpoch, NodeId, Offset, ProducerId, TimestampMs, TopicId};
 use ringmain_config::TopicConfig;
 use ringmain_io::disk::{Disk, DiskFile, Extent};
+use ringmain_storage::batch_check::BatchCheck;
 use ringmain_storage::commit::format::Entry;
 use ringmain_storage::log::{Expiry, FirstBatch};
 use ringmain_storage::{
@@ -108,6 +109,8 @@ impl ReadInfo {
 #[derive(Debug)]
 pub struct PartitionRead<S> {
     pub extents: Vec<Extent<S>>,
+    /// See [`ReadOutcome::check`](ringmain_storage::ReadOutcome::check).
+    pub(crate) check: Option<Box<BatchCheck>>,
     pub bytes: u64,
     /// Whether a size limit or the end of a file cut the read short.
     pub(crate) has_more: bool,
@@ -132,6 +135,7 @@ impl<S> PartitionRead<S> {
     pub fn empty(info: ReadInfo, isolation: Isolation, has_more: bool) -> Self {
         Self {
             extents: Vec::new(),
+            check: None,
             bytes: 0,
             has_more,
             info,
@@ -142,6 +146,28 @@ impl<S> PartitionRead<S> {
             needed_bytes: 0,
             diverging_epoch: None,
         }
+    }
+
+    /// Takes the extents, reads them into memory, and verifies the batches that come from files.
+    pub(crate) async fn take_batches<F: DiskFile<Shared = S>>(
+        &mut self,
+    ) -> Result<Bytes, StorageError> {
+        let mut parts = Vec::with_capacity(self.extents.len());
+        for extent in std::mem::take(&mut self.extents) {
+            parts.push(extent.bytes::<F>().await.map_err(|error| {
+                self.check.iter().for_each(|it| it.fail());
+                StorageError::Read(error.to_string())
+            })?);
+        }
+        let bytes = match parts.len() {
+            1 => parts.remove(0),
+            _ => parts.concat().into(),
+        };
+        if let Some(check) = self.check.take() {
+            let checked = check.check_all(&bytes);
+            checked.map_err(|fault| StorageError::Corrupt(fault.to_string()))?;
+        }
+        Ok(bytes)
     }
 }
 
@@ -184,6 +210,10 @@ impl<D: Disk> Partition<D> {
         let former = self.log.config();
         self.log.set_config(log_config(&config, former));
         *self.config.borrow_mut() = config;
+        // The settings decide which gaps are reported.
+        if self.log.has_gaps() {
+            self.replication.changed.mark();
+        }
     }
 
     pub fn log_start(&self) -> Offset {
@@ -326,6 +356,7 @@ impl<D: Disk> Partition<D> {
             bytes: found.len,
             has_more: found.has_more,
             extents: found.extents,
+            check: found.check,
             info,
             aborted,
             records: u64::try_from(until.0.saturating_sub(range.from.0)).unwrap_or(0),
@@ -353,8 +384,7 @@ impl<D: Disk> Partition<D> {
             (FirstBatch::AnySize, false),
             recheck,
         );
-        let bytes = bytes_of::<D>(read.await?.extents).await;
-        bytes.map_err(|error| StorageError::Read(error.to_string()).into())
+        Ok(read.await?.take_batches::<D::File>().await?)
     }
 
     /// Handles ListOffsets.

@@ -47,6 +47,10 @@ where
     (served, peer.join().expect("the peer ends"))
 }
 
+async fn accept(_end: u64) -> io::Result<()> {
+    Ok(())
+}
+
 fn pattern(len: usize) -> Vec<u8> {
     (0..len as u32)
         .map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8)
@@ -96,7 +100,7 @@ fn whole_contents_arrive_whatever_the_offsets_and_lengths() {
                 splicer.plan(&source, *position, *len);
             }
             for (_, len) in &stretches {
-                assert_eq!(splicer.send(&socket, *len).await.unwrap(), *len);
+                assert_eq!(splicer.send(&socket, *len, accept).await.unwrap(), *len);
             }
         },
         read_to_end,
@@ -117,7 +121,7 @@ fn a_peer_that_does_not_read_delays_no_other_task_and_holds_two_pipes() {
             let sending = spawn_local(async move {
                 let mut splicer = Splicer::default();
                 splicer.plan(&source, 0, LEN);
-                assert_eq!(splicer.send(&socket, LEN).await.unwrap(), LEN);
+                assert_eq!(splicer.send(&socket, LEN, accept).await.unwrap(), LEN);
             });
             wait_until("the pipes are taken", || {
                 open_pipes() >= PIPES_PER_REPLY_MAX
@@ -161,7 +165,7 @@ fn ranges_are_read_side_by_side_but_a_sequential_one_part_by_part() {
                 wait_until("the end of earlier reads", || ring.in_flight() == 0).await;
                 splicer.read_ahead();
                 let in_flight = ring.in_flight();
-                splicer.send(&socket, 20 * PART).await.unwrap();
+                splicer.send(&socket, 20 * PART, accept).await.unwrap();
                 in_flight
             },
             read_to_end,
@@ -201,7 +205,7 @@ fn a_file_that_is_shorter_than_claimed_is_an_error() {
             let source = source(&dir, &pattern(2 << 20));
             let mut splicer = Splicer::default();
             splicer.plan(&source, 0, (2 << 20) + 1);
-            let sent = splicer.send(&socket, (2 << 20) + 1).await;
+            let sent = splicer.send(&socket, (2 << 20) + 1, accept).await;
             sent.unwrap_err().kind()
         },
         read_to_end,
@@ -225,9 +229,12 @@ fn without_a_pipe_nothing_is_sent_and_the_plan_continues_with_the_next_range() {
                 taken.push(pipe);
             }
             assert!(!taken.is_empty());
-            assert_eq!(splicer.send(&socket, 2 << 20).await.unwrap(), 0);
+            assert_eq!(splicer.send(&socket, 2 << 20, accept).await.unwrap(), 0);
             drop(taken);
-            assert_eq!(splicer.send(&socket, 1 << 20).await.unwrap(), 1 << 20);
+            assert_eq!(
+                splicer.send(&socket, 1 << 20, accept).await.unwrap(),
+                1 << 20
+            );
         },
         read_to_end,
     );
@@ -245,7 +252,7 @@ fn a_connection_that_breaks_in_the_middle_leaves_no_pipe_behind() {
                 async move {
                     let mut splicer = Splicer::default();
                     splicer.plan(&source, 0, 16 << 20);
-                    splicer.send(&socket, 16 << 20).await
+                    splicer.send(&socket, 16 << 20, accept).await
                 }
             });
             wait_until("the peer has bytes", || has_bytes.try_recv().is_ok()).await;
@@ -257,7 +264,7 @@ fn a_connection_that_breaks_in_the_middle_leaves_no_pipe_behind() {
             for _ in 0..20 {
                 let mut splicer = Splicer::default();
                 splicer.plan(&source, 0, 16 << 20);
-                let sending = Box::pin(splicer.send(&socket, 16 << 20));
+                let sending = Box::pin(splicer.send(&socket, 16 << 20, accept));
                 let mut sending = sending;
                 let _ = futures_lite::future::poll_once(&mut sending).await;
             }
@@ -306,7 +313,7 @@ fn bytes_written_directly_into_a_cached_block_are_what_the_next_splice_sends() {
                 file.write_at(Rc::new(buffer), first as u64).await.unwrap();
                 let mut splicer = Splicer::default();
                 splicer.plan(&source, (end - STEP) as u64, STEP as u64);
-                let sent = splicer.send(&socket, STEP as u64).await.unwrap();
+                let sent = splicer.send(&socket, STEP as u64, accept).await.unwrap();
                 assert_eq!(sent, STEP as u64);
             }
             // In the end the descriptor sees the file's real contents.

@@ -7,8 +7,6 @@ use std::ops::{Deref, Range};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::{Backlog, BacklogFile, MarkerId, Span};
 use crate::commit::log::LocalResult;
 use ringmain_base::Offset;
@@ -292,30 +290,23 @@ impl<F: DiskFile> OpenFile<F> {
         Ok(ReadBytes::Joined(joined))
     }
 
-    /// Returns the extents of a range. While responses are at their limit of open files, the bytes of further files are
-    /// read into memory.
-    pub(crate) async fn extents(&self, range: Range<u64>) -> io::Result<Vec<Extent<F::Shared>>> {
+    /// Returns the file ranges of a range, or `None` while responses are at their limit of open files.
+    pub(crate) async fn extents(
+        &self,
+        range: Range<u64>,
+    ) -> io::Result<Option<Vec<Extent<F::Shared>>>> {
         let pieces = self.pieces(range.clone()).await?;
         let pieces = pieces.unwrap_or_else(|| Piece::in_segment(range).into_iter().collect());
-        let mut extents = Vec::with_capacity(pieces.len());
-        for piece in pieces {
-            let Piece { position, len, .. } = piece;
-            let file = piece.file(&self.own);
-            extents.push(match file.share() {
-                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                    let bytes = file.read_at(position, len as usize).await?;
-                    let bytes = bytes
-                        .get(..len as usize)
-                        .ok_or(io::ErrorKind::UnexpectedEof)?;
-                    Extent::Memory(Bytes::copy_from_slice(bytes))
-                }
-                shared => Extent::File {
-                    file: shared?,
-                    position,
-                    len,
-                },
-            });
+        let extent = |piece: &Piece<F>| {
+            piece.file(&self.own).share().map(|file| Extent::File {
+                file,
+                position: piece.position,
+                len: piece.len,
+            })
+        };
+        match pieces.iter().map(extent).collect::<io::Result<_>>() {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Ok(None),
+            extents => extents.map(Some),
         }
-        Ok(extents)
     }
 }

@@ -5,7 +5,9 @@
 //! | CRC, length or base offset; a read error | fails; reads before it end there, and later offsets are served |
 //! | only the leader epoch | gets the batch from memory, with the epoch that the log's history has for it |
 //!
-//! A consumer's small read from a file is checked in the same way, whether or not the range has been scanned.
+//! A consumer's read from a file is checked in the same way, whether or not the range has been scanned. The owner checks
+//! a small one. A large one comes with a [`BatchCheck`] for whoever reads its extents. Once such a check has failed, the
+//! owner checks all reads of that segment.
 //!
 //! **Invariant:** no read from a file returns a batch in which a scan has found damage. All replicas are scrubbed,
 //! including a partition's only one.
@@ -17,7 +19,8 @@ use bytes::Bytes;
 use super::segment::Segment;
 use super::{Log, LogInner};
 use crate::backlog::segment::OpenFile;
-use crate::{BatchFault, BatchView, DerivedState, ReadError};
+use crate::batch_check::{BatchCheck, OffsetSequence};
+use crate::{BatchView, DerivedState, ReadError};
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::{Disk, DiskFile};
 use ringmain_protocol::batch::assign;
@@ -25,6 +28,9 @@ use ringmain_protocol::batch::assign;
 /// The owning core reads and checks a consumer's range up to this size. Larger ranges may be spliced, and are read as
 /// fast as their socket accepts them.
 pub(super) const CHECKED_READ_BYTES_MAX: u64 = 64 << 10;
+
+/// The size limit of reads from a segment in which a reader's check has failed, since the owner copies them.
+pub(super) const DISTRUSTED_READ_BYTES_MAX: u64 = 1 << 20;
 
 /// Consecutive batches of a segment.
 #[derive(Debug, Clone)]
@@ -79,6 +85,26 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         }
     }
 
+    fn offsets_below(&self, end: Offset) -> OffsetSequence {
+        OffsetSequence {
+            next: None,
+            gaps_below: self.possible_gaps_below(),
+            end,
+        }
+    }
+
+    /// Returns the check for `size_bytes` of batches with these offsets.
+    pub(super) fn check_for(
+        &self,
+        segment: &Segment<D::File>,
+        size_bytes: u64,
+        offsets: Range<Offset>,
+    ) -> BatchCheck {
+        let epochs = self.derived.borrow().epochs_in(offsets.start, offsets.end);
+        let (sequence, flag) = (self.offsets_below(offsets.end), &segment.failed_check);
+        BatchCheck::new(size_bytes, sequence, epochs, flag.clone())
+    }
+
     /// Reads the batches in `range`, which end at or below `end`, and corrects their epochs. Returns the batches before
     /// the first damaged one, and the offset after them.
     ///
@@ -108,19 +134,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         end: Offset,
     ) -> Result<(Bytes, Offset), ReadError> {
         let len = bytes.len();
-        let gaps_below = self.possible_gaps_below();
-        let (mut at, mut next) = (0, None::<Offset>);
+        let (mut at, mut offsets) = (0, self.offsets_below(end));
         while at < len {
-            let checked = BatchView::whole(&bytes[at..]).and_then(|batch| {
-                let (found, expected) = (batch.base_offset(), next.unwrap_or(batch.base_offset()));
-                match (expected..=expected.max(gaps_below)).contains(&found)
-                    && batch.last_offset() < end
-                {
-                    true => Ok(batch),
-                    false => Err(BatchFault::BaseOffset { expected, found }),
-                }
-            });
-            let batch = match (checked, next) {
+            let checked = BatchView::whole(&bytes[at..])
+                .and_then(|batch| offsets.advance(&batch).map(|()| batch));
+            let batch = match (checked, offsets.next) {
                 (Ok(batch), _) => batch,
                 (Err(fault), None) => return Err(self.corrupt(segment, position, fault)),
                 (Err(_), Some(next)) => {
@@ -130,7 +148,6 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 }
             };
             let (base, batch_len) = (batch.base_offset(), batch.len());
-            next = Some(batch.last_offset().next());
             if let Some(epoch) = self.corrected_epoch(&batch) {
                 assign(&mut bytes[at..], base, epoch);
                 if segment

@@ -179,6 +179,14 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
         {
             self.check_indexed(&search, batch)?;
             found = self.batch_at(batch.end).await?;
+            // The CRC does not cover the base offset, and no later check knows the batch before the first.
+            if let Some(next) = found.filter(|it| it.base_offset <= batch.last_offset) {
+                let fault = BatchFault::BaseOffset {
+                    expected: batch.last_offset.next(),
+                    found: next.base_offset,
+                };
+                return Err(self.log.corrupt(self.segment, next.start, fault).into());
+            }
         }
         Ok(found)
     }

@@ -10,13 +10,14 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::damage::{CHECKED_READ_BYTES_MAX, Fault};
+use super::damage::{CHECKED_READ_BYTES_MAX, DISTRUSTED_READ_BYTES_MAX, Fault};
 use super::indexes::IndexError;
 use super::locate::{Locator, Reach};
 use super::scan::Found;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner, LogState};
 use crate::backlog::segment::OpenFile;
+use crate::batch_check::BatchCheck;
 use crate::derived::DerivedState;
 use crate::error::ReadError;
 use crate::names::FileKind;
@@ -33,6 +34,8 @@ pub struct ReadOutcome<S> {
     /// In order; empty if nothing is visible at the offset. The first batch contains the offset. An extent may end
     /// inside a batch.
     pub extents: Vec<Extent<S>>,
+    /// Present if the extents are file ranges, whose bytes have not been verified yet.
+    pub check: Option<Box<BatchCheck>>,
     /// Bytes of all extents.
     pub len: u64,
     /// An upper bound on the offsets found. It may lie a few batches beyond them.
@@ -49,6 +52,7 @@ impl<S> Default for ReadOutcome<S> {
     fn default() -> Self {
         Self {
             extents: Vec::new(),
+            check: None,
             len: 0,
             end: Offset::ZERO,
             has_more: false,
@@ -469,13 +473,16 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         uses_index: bool,
     ) -> Result<ReadStep<D>, IndexError> {
         let ReadLimits {
-            max_bytes,
+            mut max_bytes,
             visible_end,
             minimum_one_batch,
             skips_empty,
             mut checked_bytes_max,
             ..
         } = limits;
+        if segment.failed_check.is_set() {
+            (max_bytes, checked_bytes_max) = (max_bytes.min(DISTRUSTED_READ_BYTES_MAX), u64::MAX);
+        }
         let (mut position_max, mut visible_end) = (u64::MAX, visible_end);
         match segment.damage_from(offset) {
             None => {}
@@ -555,7 +562,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         if first.last_offset >= visible_end {
             return Ok(Break(ReadOutcome::default()));
         }
-        if first.end - start > max_bytes && !minimum_one_batch {
+        if first.end - start > limits.max_bytes && !minimum_one_batch {
             return Ok(Break(ReadOutcome::cut_short()));
         }
         let mut end_max = reach_from(start);
@@ -578,6 +585,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                     has_more: end < limits.visible_end,
                     len: bytes.len() as u64,
                     extents: vec![Extent::Memory(bytes)],
+                    check: None,
                     is_loading: false,
                 }));
             }
@@ -595,13 +603,17 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             (end.position, end.offset)
         };
         let backlog_bytes = segment.backlog.bytes_in(&(start..end));
-        let (extents, end_offset) = if end - start <= checked_bytes_max {
+        let in_files = match end - start > checked_bytes_max {
+            true => self.map_read_error(segment, open.extents(start..end).await)?,
+            false => None,
+        };
+        let (extents, check, end_offset) = if let Some(extents) = in_files {
+            let check = self.check_for(segment, end - start, first.base_offset..end_offset);
+            (extents, Some(Box::new(check)), end_offset)
+        } else {
             let checked = self.read_checked(segment, &open, start..end, end_offset);
             let (bytes, end_offset) = checked.await?;
-            (vec![Extent::Memory(bytes)], end_offset)
-        } else {
-            let extents = open.extents(start..end).await;
-            (self.map_read_error(segment, extents)?, end_offset)
+            (vec![Extent::Memory(bytes)], None, end_offset)
         };
         (self.core.backlog.fetched_bytes).update(|bytes| bytes + backlog_bytes);
         if segment.backlog.has_marker() {
@@ -613,6 +625,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             has_more: end_offset < limits.visible_end,
             len: extents.iter().map(Extent::len).sum(),
             extents,
+            check,
         }))
     }
 

@@ -13,6 +13,7 @@ use super::keys::NotedKeys;
 use super::locate::Bookmarks;
 use crate::backlog::Span;
 use crate::backlog::segment::{Marker, OpenFile, SegmentBacklog};
+use crate::batch_check::FailureFlag;
 use crate::budget::{Pinned, Slot};
 use crate::index::SegmentIndex;
 use crate::index::paged::PagedIndex;
@@ -69,6 +70,8 @@ pub struct Segment<F: DiskFile> {
     pub bad_batch: OnceCell<(u64, String)>,
     /// The damage that the last scan found, in order of position.
     pub(super) damage: RefCell<Vec<Damage>>,
+    /// Set if a reader of this segment's extents could not verify them. The owner then verifies each read itself.
+    pub(super) failed_check: FailureFlag,
     /// Bytes of batches that the index files durably cover.
     pub index_saved_bytes: Cell<u64>,
     /// The max timestamp of a rolled segment, cached on first use.
@@ -173,6 +176,7 @@ impl<F: DiskFile> Segment<F> {
             bookmarks: Bookmarks::default(),
             bad_batch: OnceCell::new(),
             damage: RefCell::default(),
+            failed_check: FailureFlag::default(),
             index_saved_bytes: Cell::new(0),
             greatest_timestamp: Cell::new(None),
             noted_keys: RefCell::new(None),

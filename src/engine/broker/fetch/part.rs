@@ -11,6 +11,7 @@ use crate::partition::state::Isolation;
 use crate::shard::messages::ReadItem;
 use crate::shard::reads::PartitionRead;
 use ringmain_base::NodeId;
+use ringmain_storage::batch_check::BatchCheck;
 
 /// The result of a read, or its error code.
 pub(super) type Found = Result<PartitionRead, ResponseError>;
@@ -103,6 +104,11 @@ impl Part {
     pub fn take_needed_bytes(&mut self) -> Option<usize> {
         let found = self.found.as_mut()?.as_mut().ok()?;
         Some(std::mem::take(&mut found.needed_bytes)).filter(|it| *it > 0)
+    }
+
+    /// See [`PartitionRead::check`].
+    pub fn take_check(&mut self) -> Option<BatchCheck> {
+        Some(*self.found.as_mut()?.as_mut().ok()?.check.take()?)
     }
 
     /// Drops the records and leaves them for a later read.

@@ -14,7 +14,7 @@ use crate::net::{Outcome, Reply, ReplyCharge};
 use crate::partition::consumers::watch_set::Status;
 use crate::partition::flaw;
 use crate::partition::state::Isolation;
-use crate::shard::messages::SharedExtent;
+use crate::shard::messages::{SharedExtent, SharedFile};
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_io::disk::Extent;
 use ringmain_observability::request_log::Refused;
@@ -50,6 +50,7 @@ impl Fetch {
                 diverging_epochs.insert(place, (common.epoch, common.end_offset));
             }
         }
+        let checks = parts.iter_mut().filter_map(Part::take_check).collect();
         let version = header.api_version;
         let topics = self.with_session(|it| by_topic(it, parts, version, charge.trace()))?;
         let broker = &self.broker;
@@ -79,7 +80,10 @@ impl Fetch {
             session_id,
             topics,
         };
-        Ok(outcome_of(header, response, &hints))
+        Ok(Outcome::Reply(Reply {
+            checks,
+            ..reply_of(header, response, &hints)
+        }))
     }
 
     /// Counted here and not on the owners, because their reads may be left out of the response.
@@ -172,7 +176,7 @@ pub(super) fn refused(
         session_id: 0,
         topics: Vec::new(),
     };
-    outcome_of(header, response, &LeaderHints::default())
+    Outcome::Reply(reply_of(header, response, &LeaderHints::default()))
 }
 
 fn partition_response(
@@ -228,11 +232,11 @@ fn is_refused_unread(code: ResponseError) -> bool {
     )
 }
 
-fn outcome_of(
+fn reply_of(
     header: &RequestHeader,
     response: FetchResponse<Vec<SharedExtent>>,
     hints: &LeaderHints,
-) -> BrokerOutcome {
+) -> Reply<SharedFile> {
     let mut pieces = Vec::new();
     for piece in encode_response(header, response, hints) {
         match piece {
@@ -240,5 +244,5 @@ fn outcome_of(
             Piece::Records(extents) => pieces.extend(extents),
         }
     }
-    Outcome::Reply(Reply::new(pieces))
+    Reply::new(pieces)
 }

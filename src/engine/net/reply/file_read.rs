@@ -12,6 +12,7 @@ use ringmain_io::disk::DiskFile;
 use ringmain_io::executor::{self, Task};
 use ringmain_io::local::Semaphore;
 use ringmain_io::scheduler::IoClass;
+use ringmain_io::splice::short_file;
 
 /// Dropping it cancels the read.
 pub(super) struct FileRead<F: DiskFile> {
@@ -103,10 +104,7 @@ impl<F: DiskFile> FileRead<F> {
         let at = |position: u64| (position - self.read.start) as usize;
         let wanted = at(self.wanted.start)..at(self.wanted.end);
         if bytes.len() < wanted.end {
-            return Err(io::Error::new(
-                io::ErrorKind::UnexpectedEof,
-                "a segment file ends before the position that its partition made visible",
-            ));
+            return Err(short_file());
         }
         Ok(ReadBytes(bytes, wanted))
     }

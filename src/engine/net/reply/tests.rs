@@ -14,6 +14,8 @@ use ringmain_io::real_disk::{RealDisk, RealFile, RealShared};
 use ringmain_io::ring;
 use ringmain_io::socket::{BoundListener, probe_address};
 
+mod checks;
+
 const FILE_BYTES: u64 = 4 << 20;
 const KIB: u64 = 1 << 10;
 
@@ -158,7 +160,8 @@ fn reads_of_runs_are_in_flight_together() {
         let pieces = scattered(&open(&dir, "runs").await, 200, 16 * KIB);
         let charge = ConnectionUnsent::new(Rc::default()).charge();
         let ring = ring::current().unwrap();
-        let mut reads = ReadAhead::<RealFile>::new(&pieces, &charge, None);
+        let ranges = FileRange::<RealFile>::all(&pieces).map(|it| it.1);
+        let mut reads = ReadAhead::new(ranges.collect(), &charge, None);
         reads.start_reads().unwrap();
         let mut in_flight_max = ring.in_flight();
         for _ in 0..10 {
@@ -222,8 +225,11 @@ fn the_next_response_takes_what_was_read_ahead_for_its_own_file_only() {
         ] {
             let pieces = vec![memory(7), range(sent.0, sent.1, sent.2)];
             expected.extend(bytes_of(&pieces));
-            let sending =
-                send_to_client(&transport, Reply { pieces, next }, &charge, Some(&prefetch));
+            let reply = Reply {
+                next,
+                ..Reply::new(pieces)
+            };
+            let sending = send_to_client(&transport, reply, &charge, Some(&prefetch));
             assert_eq!(sending.await.unwrap().prefetched, prefetched);
             assert_eq!(connection.held_bytes(), 0);
         }

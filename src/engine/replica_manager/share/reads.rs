@@ -15,9 +15,9 @@ use crate::replica_manager::reads::{ReadItem, ReadReplicas};
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_config::share::ShareConfig;
 use ringmain_coordinator::memory::{Charge, MemoryBudget};
-use ringmain_io::disk::{Disk, Extent};
+use ringmain_io::disk::Disk;
 use ringmain_io::shard_disk::ShardDisk;
-use ringmain_storage::{AbortedTransaction, BatchView};
+use ringmain_storage::AbortedTransaction;
 
 /// The bounds of one read, whose size follows from the records that are wanted. A larger batch is read whole.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -154,37 +154,19 @@ impl Hosted {
         let item = self.read_item(offset, isolation, bytes_max);
         let read = async {
             let partition = shard.replicas().get(item.key)?;
-            let read = shard
+            let mut read = shard
                 .read_replica(&partition, &item, bytes_max, at_least_one.into(), false)
                 .await?;
-            let is_unchecked = read
-                .extents
-                .iter()
-                .any(|it| matches!(it, Extent::File { .. }));
-            let is_cold = is_unchecked
+            let is_cold = read.check.is_some()
                 || (read.bytes > 0
                     && !partition.is_remote(offset)
                     && partition
                         .log()
                         .cached_bytes(offset..offset.next())
                         .is_none());
-            let mut parts = Vec::with_capacity(read.extents.len());
-            for extent in read.extents {
-                let bytes = extent.bytes::<<ShardDisk as Disk>::File>().await;
-                parts.push(bytes.map_err(|error| StorageError::Read(error.to_string()))?);
-            }
-            let bytes = match parts.len() {
-                1 => parts.remove(0),
-                _ => parts.concat().into(),
-            };
-            let mut rest = if is_unchecked { &bytes[..] } else { &[] };
-            while !rest.is_empty() {
-                let batch = BatchView::whole(rest).map_err(|fault| {
-                    partition.log().suspect(offset);
-                    StorageError::Corrupt(fault.to_string())
-                })?;
-                rest = &rest[batch.len()..];
-            }
+            let bytes = read.take_batches::<<ShardDisk as Disk>::File>().await;
+            // Without a scan, only the next read of the segment would notice the damage.
+            let bytes = bytes.inspect_err(|_| partition.log().suspect(offset))?;
             Ok(ReadBatches {
                 bytes,
                 has_more: read.has_more,
