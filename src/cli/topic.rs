@@ -26,6 +26,7 @@ use ringmain_command::{AdminClient, Column, Failure, Listing};
 use ringmain_config::pools::TOPIC_POOL;
 use ringmain_config::tier::ENABLE;
 
+mod accept_loss;
 mod alter;
 mod analyze;
 mod delete_records;
@@ -63,6 +64,7 @@ enum TopicCommand {
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
     DeleteRecords(delete_records::DeleteRecordsArgs),
+    AcceptLoss(accept_loss::AcceptLossArgs),
 }
 
 /// Create a topic.
@@ -158,6 +160,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
         TopicCommand::Move(args) => moving::run(&args),
         TopicCommand::Delete(args) => delete(&args),
         TopicCommand::DeleteRecords(args) => delete_records::run(&args),
+        TopicCommand::AcceptLoss(args) => accept_loss::run(&args),
     }
 }
 

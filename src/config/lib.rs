@@ -37,6 +37,7 @@ pub mod layers;
 mod listener_keys;
 pub mod listeners;
 pub mod load;
+pub mod lost_offsets;
 pub mod memory;
 pub mod network;
 pub mod observability;

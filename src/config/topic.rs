@@ -1,8 +1,10 @@
 //! A topic's effective settings: its overrides on top of the broker's defaults.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::layers::{BrokerSettings, Entries, Reader};
+use super::lost_offsets::{LOST_OFFSETS, LostOffsets};
 use super::table;
 use super::value::Value;
 use ringmain_base::compact::CollectCompact;
@@ -114,6 +116,7 @@ pub struct TopicConfig {
     pub flush_messages: u64,
     pub flush_ms: u64,
     pub index_interval_bytes: u32,
+    pub lost_offsets: Arc<[LostOffsets]>,
     pub max_compaction_lag_ms: u64,
     pub max_decompressed_message_bytes: u32,
     pub max_message_bytes: u32,
@@ -159,6 +162,9 @@ impl TopicConfig {
             // The broker synonym has no lower limit in Kafka.
             flush_ms: reader.limit("flush.ms").unwrap_or(0),
             index_interval_bytes: reader.unsigned("index.interval.bytes"),
+            lost_offsets: (reader.list(LOST_OFFSETS).iter())
+                .filter_map(|it| LostOffsets::parse(it))
+                .collect(),
             max_compaction_lag_ms: reader.unsigned("max.compaction.lag.ms"),
             max_decompressed_message_bytes: reader.unsigned("max.decompressed.message.bytes"),
             max_message_bytes: reader.unsigned("max.message.bytes"),

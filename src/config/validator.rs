@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use super::lost_offsets::{self, LostOffsets};
 use super::pinned::PinnedPartition;
 use super::pools;
 use super::value::{InvalidValue, Value};
@@ -28,6 +29,8 @@ pub enum Validator {
     ThrottledReplicas,
     /// A list of `topic-partition:core`.
     PinnedPartitions,
+    /// A list of `partition:first-last`.
+    OffsetRanges,
     /// The name of a core pool, or nothing.
     PoolName,
     /// A list of cores and ranges of cores, which may be empty.
@@ -77,6 +80,12 @@ impl Validator {
                 "Value must be between 1 and 9 or equal to -1".to_owned(),
             )),
             (Self::PinnedPartitions, Value::List(items)) => are_pinned_partitions(items),
+            (Self::OffsetRanges, Value::List(items)) => {
+                let bad = items.iter().find(|it| LostOffsets::parse(it).is_none());
+                bad.map_or(Ok(()), |it| {
+                    Err((it.clone(), lost_offsets::ITEM_RULE.to_owned()))
+                })
+            }
             (Self::PoolName, Value::Text(text)) if !text.is_empty() && !pools::is_name(text) => {
                 Err((value.to_string(), pools::NAME_RULE.to_owned()))
             }

@@ -9,11 +9,12 @@ use ringmain_base::compact::SortCompact;
 pub const KIND: &str = "missing_records";
 
 /// Commands in the text are enclosed in backticks.
-pub(crate) const ACTION: &str = "The node copies them from any replica that has them; start any that is down. \
-    Otherwise stop the node, and put the segment files back or give the records up with `ringmain log salvage DATA_DIR`. \
+pub(crate) const ACTION: &str = "Consumers wait there. The node copies the records from any replica that has them; start any that is down. \
+    Otherwise put the segment files back and restart the node. \
+    If missing segments are gone for good, `ringmain topic accept-loss TOPIC` lets consumers skip them. \
+    For a damaged segment, and to let compaction or uploads go on, stop the node and give the records up with `ringmain log salvage DATA_DIR`. \
     Its `--from` takes records from a backup, or from replicas that are damaged elsewhere. \
-    If it finds nothing, `ringmain log verify DATA_DIR` names the damaged file. \
-    Until then, compaction waits there and a new replica may; so do consumers, unless every replica lacks the segment. If the topic's cleanup.policy has delete, \
+    If it finds nothing, `ringmain log verify DATA_DIR` names the damaged file. If the topic's cleanup.policy has delete, \
     retention or `ringmain topic delete-records` also ends this.";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -24,7 +25,7 @@ pub struct MissingRecords {
     pub first_offset: i64,
     pub last_offset: i64,
     /// If true, the segment exists, and only some of these offsets may be unreadable.
-    pub(crate) is_damaged: bool,
+    pub is_damaged: bool,
 }
 
 impl MissingRecords {

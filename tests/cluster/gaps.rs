@@ -10,9 +10,19 @@ use crate::harness::requests::NO_LEADER;
 use crate::harness::{Cluster, wait_equal};
 use crate::repair::{SMALL_SEGMENTS, assert_consumed, write_segments};
 
+#[track_caller]
+fn assert_consumer_waits(cluster: &Cluster) {
+    let consumer = clients::consumer(&cluster.bootstrap(), "t", 1);
+    let silent_until = Instant::now() + Duration::from_secs(3);
+    while Instant::now() < silent_until {
+        let polled = consumer.poll(Duration::from_millis(200));
+        assert!(!matches!(polled, Some(Ok(_))), "the gap was skipped");
+    }
+}
+
 #[test]
 #[ignore = "gate, release"]
-fn without_their_oldest_segment_all_replicas_serve_the_rest_until_one_has_it_again() {
+fn a_segment_that_all_replicas_lack_is_skipped_with_consent_until_one_has_it_again() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2, 3], &[SMALL_SEGMENTS]);
     let mut values = write_segments(&cluster, "t");
@@ -26,11 +36,19 @@ fn without_their_oldest_segment_all_replicas_serve_the_rest_until_one_has_it_aga
     cluster.wait_healthy();
     cluster.write("t", "later");
     values.push("later".to_owned());
+    let wait_missing = |count| {
+        for node in &cluster.nodes {
+            wait_equal("the missing offsets", count, || {
+                node.metric("missing_offsets")
+            });
+        }
+    };
+    wait_missing(1.0);
+    assert_consumer_waits(&cluster);
+    cluster.run("topic accept-loss t --partition 0 --offsets 0-0 --yes");
     assert_consumed(&cluster, "t", &values[1..]);
+    wait_missing(0.0);
     for node in &cluster.nodes {
-        wait_equal("the missing offsets", 1.0, || {
-            node.metric("missing_offsets")
-        });
         assert_eq!(node.folders_aside(), [""; 0]);
     }
 
@@ -177,13 +195,9 @@ fn a_gap_is_skipped_only_as_far_as_every_replica_is_known_to_lack_it() {
     }
     (1..=2).for_each(|id| cluster[id].spawn());
     (1..=2).for_each(|id| cluster[id].wait_ready());
-    let consumer = clients::consumer(&cluster.bootstrap(), "t", 1);
     cluster.leader("t");
-    let silent_until = Instant::now() + Duration::from_secs(3);
-    while Instant::now() < silent_until {
-        let polled = consumer.poll(Duration::from_millis(200));
-        assert!(!matches!(polled, Some(Ok(_))), "the gap was skipped");
-    }
+    cluster.run("topic accept-loss t --partition 0 --offsets 0-2 --yes");
+    assert_consumer_waits(&cluster);
     cluster.revive();
     values.remove(2);
     assert_consumed(&cluster, "t", &values[1..]);

@@ -1,9 +1,11 @@
 //! Losses on a single node: missing segments, and `ringmain log salvage` after each message that advises it.
 
 use std::fs;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseRecord, Producer};
@@ -174,7 +176,10 @@ fn removed_segments_cost_only_their_records_and_can_be_put_back() {
 
     broker.start_again();
     wait_missing(&broker, &[(0, 0), (2, 2)]);
-    assert_serves(&broker, &[(1, "b"), (3, "d"), (4, "e")], 5);
+    for offset in [0, 2] {
+        let fetched = calls::fetch(&mut broker.wire(), "t", 0, offset);
+        assert_eq!(fetched.error_code, calls::code::KAFKA_STORAGE_ERROR);
+    }
     assert_eq!(broker.metric("missing_offsets"), 2);
     let said = command(
         &broker,
@@ -193,6 +198,18 @@ fn removed_segments_cost_only_their_records_and_can_be_put_back() {
     broker.kill_and_restart();
     wait_missing(&broker, &[(0, 0), (2, 2)]);
 
+    assert!(
+        said.contains("`ringmain topic accept-loss TOPIC`"),
+        "{said}"
+    );
+    let line = format!("topic accept-loss t --yes --admin {}", broker.ready().admin);
+    let said = command(&broker, &line);
+    assert!(said.contains("0 to 0 of t-0, offsets 2 to 2"), "{said}");
+    wait_missing(&broker, &[]);
+    wait_equal("the metric", 0, || broker.metric("damaged_replicas"));
+    broker.kill_and_restart();
+    assert_serves(&broker, &[(1, "b"), (3, "d"), (4, "e")], 5);
+
     broker.stop();
     removed
         .iter()
@@ -201,6 +218,40 @@ fn removed_segments_cost_only_their_records_and_can_be_put_back() {
     let all = [(0, "a"), (1, "b"), (2, "c"), (3, "d"), (4, "e"), (5, "new")];
     assert_serves(&broker, &all, 6);
     assert_eq!(files(&data.join("t-0"), "missing"), [] as [PathBuf; 0]);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_group_waits_at_a_missing_segment_and_gets_its_records_once_it_is_back() {
+    let Some(mut broker) = start() else { return };
+    let (data, aside) = (&broker.data_dir().to_owned(), temp_dir());
+    write(&broker, &["a", "b", "c", "d"], 600_000);
+    broker.stop();
+    let aside = aside.path().join("segment");
+    fs::rename(segment(data, 1), &aside).unwrap();
+    let assert_group_reads = |broker: &Broker, mut offsets: Range<i64>| {
+        let member: BaseConsumer = clients::config(&broker.bootstrap())
+            .set("group.id", "g")
+            .set("group.protocol", "consumer")
+            .set("auto.offset.reset", "earliest")
+            .create()
+            .unwrap();
+        member.subscribe(&["t"]).unwrap();
+        clients::consume(&member, offsets.clone().count(), TIMEOUT, |it| {
+            assert_eq!(Some(it.offset()), offsets.next());
+        });
+        let polled = member.poll(Duration::from_secs(1));
+        assert!(!matches!(polled, Some(Ok(_))), "the gap was skipped");
+        // Closing the member commits its position.
+    };
+    broker.start_again();
+    // Consent for other offsets changes nothing.
+    command(&broker, "topic accept-loss t -p 0 --offsets 2-3 --yes");
+    assert_group_reads(&broker, 0..1);
+    broker.stop();
+    fs::rename(&aside, segment(data, 1)).unwrap();
+    broker.start_again();
+    assert_group_reads(&broker, 1..4);
 }
 
 #[test]
@@ -301,12 +352,12 @@ fn segments_that_go_under_a_running_node_are_named_and_deletions_pass_them() {
     fs::remove_file(segment(data, 0)).unwrap();
     fs::write(segment(data, 2), "").unwrap();
     wait_missing(&broker, &[(0, 0), (2, 2)]);
-    assert_serves(&broker, &[(1, "b"), (3, "d"), (4, "e")], 5);
     command(
         &broker,
         "topic delete-records t --partition 0 --before 1 --yes",
     );
     wait_missing(&broker, &[(2, 2)]);
+    write(&broker, &["f"], 10);
     assert_eq!(
         calls::alter_topic(&mut broker.wire(), "t", "retention.ms", "1"),
         0

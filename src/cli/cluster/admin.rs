@@ -99,7 +99,7 @@ pub(crate) fn admin_address(listener: &str, broker: &str, is_loopback: bool) -> 
     (is_loopback || !is_private).then(|| listener.to_owned())
 }
 
-pub(super) fn warn_of_hidden_text(status: &Status) {
+pub(crate) fn warn_of_hidden_text(status: &Status) {
     if status.has_hidden_text {
         print_notice(&format!(
             "node {} hides some names and reasons from this caller; give --admin, and log in as a user who may describe \

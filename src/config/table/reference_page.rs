@@ -181,6 +181,7 @@ fn values(setting: &Setting) -> String {
         | Validator::NonEmpty
         | Validator::ThrottledReplicas
         | Validator::PinnedPartitions
+        | Validator::OffsetRanges
         | Validator::PoolName
         | Validator::PoolCores
         | Validator::CoreCount => kind,

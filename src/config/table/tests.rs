@@ -106,6 +106,7 @@ fn only_settings_of_topics_alone_have_no_synonym() {
             "remote.log.copy.disable",
             "remote.log.delete.on.disable",
             "remote.storage.enable",
+            "ringmain.lost.offsets",
             "ringmain.pool",
             "ringmain.rebalance.enable",
             "ringmain.schema.ids.used",

@@ -106,6 +106,9 @@ pub(super) const ROWS: &[Setting] = settings! {
       "The age beyond which segments are removed, in milliseconds; -1 keeps them for ever."],
     ["ringmain.leader.racks", List, "", Any, ClusterWide, Effective,
       "The racks in which the topic's partitions have their leaders, best first. If empty, any rack."],
+    ["ringmain.lost.offsets", List, "", OffsetRanges, ClusterWide, Effective,
+      "The offsets that consumers skip if their segment is missing on every replica, each as `PARTITION:FIRST-LAST`. \
+       `ringmain topic accept-loss` adds to it."],
     ["ringmain.pool", String, "", PoolName, ClusterWide, Effective,
       "The pool of cores that the topic's partitions run on; see `ringmain.pool.NAME.cores`. If empty, \
        and on a broker without that pool, they run on the cores that are in no pool."],

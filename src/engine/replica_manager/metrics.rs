@@ -133,7 +133,7 @@ impl ReplicaMetrics {
             tier: partition.tier_snapshot(monotonic_now(), TimestampMs::now()),
             end_offset: partition.log_end().0,
             high_watermark: partition.high_watermark().0,
-            gaps: (partition.log().gaps().iter())
+            gaps: (partition.unsettled_gaps().iter())
                 .map(|it| it.start.0..it.end.0)
                 .collect(),
             damaged: (partition.log().damaged_segments())

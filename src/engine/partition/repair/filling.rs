@@ -54,7 +54,7 @@ where
                         Ok(found) => found,
                         Err(NoCopy { until, is_lost }) => {
                             if is_lost && replica.mark_lost(gap.start..until) {
-                                warn!(dir = %dir.display(), from = %gap.start, %until, "no replica has the records of a missing segment; consumers skip them");
+                                warn!(dir = %dir.display(), from = %gap.start, %until, "no replica has the records of a missing segment; put its files back, or let consumers skip it with `ringmain topic accept-loss`");
                             }
                             gap.start = until;
                             continue;

@@ -14,7 +14,7 @@ use crate::partition::{PartitionError, StorageError};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_io::disk::{Disk, Extent};
 use ringmain_protocol::compaction::gap_filler;
-use ringmain_storage::{AgeCheck, AppendBatch, BatchView, ReadError, ReadOutcome};
+use ringmain_storage::{AgeCheck, AppendBatch, BatchView, DerivedState, ReadError, ReadOutcome};
 
 /// What a follower needs to know about the log that the batches were read from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,7 +78,7 @@ impl<D: Disk> Partition<D> {
     ) -> Result<Option<Copied<D>>, PartitionError> {
         loop {
             let dropped_below = self.dropped_below();
-            if let Some(end) = self.skip_gap(from)? {
+            if let Some(end) = self.lost_until(from)? {
                 let source = CopySource {
                     dropped_below,
                     ..CopySource::default()
@@ -96,14 +96,12 @@ impl<D: Disk> Partition<D> {
                 continue; // the batches may be from before or after that compaction
             }
             let gaps_below = self.log.gaps_below();
-            let history = &self.replayed.borrow().epochs;
-            let mut epochs = history
+            let replayed = self.replayed.borrow();
+            let mut epochs = (replayed.epochs)
                 .beginning_in(from, found.end.min(gaps_below))
                 .to_vec();
             if matches!(found.extents.first(), Some(Extent::File { .. })) {
-                let start = from.max(gaps_below);
-                epochs.extend(history.epoch_at(start).map(|epoch| (epoch, start)));
-                epochs.extend(history.beginning_in(start.next(), found.end));
+                epochs.extend(replayed.epochs_in(from.max(gaps_below), found.end));
             }
             let source = CopySource {
                 dropped_below,

@@ -1,8 +1,9 @@
-//! A replica with missing segments. It [copies their records](crate::partition::repair) from its peers. Readers skip a
-//! gap only if all peers also lack the records: consumers continue after it, and a follower gets the same gap.
+//! A replica with missing segments. It [copies their records](crate::partition::repair) from its peers. If all peers
+//! also lack the records, they are *lost*, and a follower gets the same gap. Consumers still wait there, because the
+//! files may come back, until the operator [accepts the loss](ringmain_config::lost_offsets).
 //!
 //! **Invariant:** a reader skips a gap only if every other replica has reported that it lacks the records, and the
-//! object store lacks them too.
+//! object store lacks them too. A consumer also needs the operator's consent.
 
 use std::ops::Range;
 
@@ -20,7 +21,7 @@ use ringmain_protocol::compaction::{MISSING_SEQUENCE, filler, gap_filler};
 use ringmain_storage::BatchView;
 use ringmain_storage::log::CopiedBatches;
 
-/// The offsets that every peer has reported missing. No two ranges touch.
+/// A set of lost offsets. No two ranges touch.
 #[derive(Debug, Clone, Default)]
 pub(in crate::partition) struct LostRecords(Vec<Range<Offset>>);
 
@@ -48,11 +49,14 @@ impl<D: Disk> Partition<D> {
             .collect()
     }
 
-    /// Lets readers skip these offsets. Returns false if they were already marked.
+    /// Records that every peer lacks these offsets. Returns false if they were already marked.
     pub(in crate::partition) fn mark_lost(&self, offsets: Range<Offset>) -> bool {
         let lost = &mut self.replication.state.borrow_mut().integrity.lost_records;
         let is_new = !lost.covers(&offsets);
         lost.insert(offsets);
+        if is_new {
+            self.replication.changed.mark();
+        }
         is_new
     }
 
@@ -137,34 +141,61 @@ impl<D: Disk> Partition<D> {
         }
     }
 
-    /// The end of the gap that a read from `offset` skips; `None` outside of gaps.
+    /// Whether no other replica and no object has the records of a gap.
+    fn is_lost(&self, gap: &Range<Offset>) -> bool {
+        let integrity = &self.replication.state.borrow().integrity;
+        (self.is_sole_replica() || integrity.lost_records.covers(gap))
+            && self.tier().is_none_or(|it| it.end.offset <= gap.start)
+    }
+
+    fn is_loss_accepted(&self, offsets: &Range<Offset>) -> bool {
+        let mut accepted = LostRecords::default();
+        for it in self.config.borrow().lost_offsets.iter() {
+            if it.partition == self.key().partition {
+                accepted.insert(it.offsets.clone());
+            }
+        }
+        accepted.covers(offsets)
+    }
+
+    /// The gaps that need the operator's attention. Once a loss is accepted, only compaction and uploads wait at it.
+    pub(crate) fn unsettled_gaps(&self) -> Vec<Range<Offset>> {
+        let mut gaps = self.log.gaps();
+        if !self.config.borrow().cleanup_policy.compact && self.tier().is_none() {
+            gaps.retain(|it| !(self.is_lost(it) && self.is_loss_accepted(it)));
+        }
+        gaps
+    }
+
+    /// The end of the gap that a consumer at `offset` skips; `None` outside of gaps.
+    ///
+    /// # Errors
+    /// The records are not lost, or the operator has not accepted their loss.
+    pub(super) fn skip_gap(&self, offset: Offset) -> Result<Option<Offset>, PartitionError> {
+        match self.lost_until(offset)? {
+            Some(end) if !self.is_loss_accepted(&(offset..end)) => Err(gap_error(
+                offset..end,
+                "for the files, or for `ringmain topic accept-loss`",
+            )),
+            end => Ok(end),
+        }
+    }
+
+    /// The end of the gap at `offset`; `None` outside of gaps.
     ///
     /// # Errors
     /// Another replica or the object store may have the records.
-    pub(super) fn skip_gap(&self, offset: Offset) -> Result<Option<Offset>, PartitionError> {
+    pub(super) fn lost_until(&self, offset: Offset) -> Result<Option<Offset>, PartitionError> {
         let Some(gap) = self.log.gap_at(offset) else {
             return Ok(None);
         };
         if !self.is_leader() {
             return Err(PartitionError::NotLeader);
         }
-        let is_lost = self.is_sole_replica()
-            || self
-                .replication
-                .state
-                .borrow()
-                .integrity
-                .lost_records
-                .covers(&gap);
-        if is_lost && self.tier().is_none_or(|it| it.end.offset <= offset) {
-            return Ok(Some(gap.end));
+        match self.is_lost(&(offset..gap.end)) {
+            true => Ok(Some(gap.end)),
+            false => Err(gap_error(gap, "for another copy")),
         }
-        let reason = format!(
-            "offsets {} to {} are in a missing segment, and wait for another copy",
-            gap.start,
-            gap.end.plus(-1)
-        );
-        Err(StorageError::Read(reason).into())
     }
 
     /// Reads a range that ends within a gap or at its end: returns an empty batch that advances the consumer to the end
@@ -226,6 +257,13 @@ impl<D: Disk> Partition<D> {
         let skipped = self.skip_to(batch.last_offset().next(), epoch, now).await;
         skipped.map_err(|error| StorageError::Write(error.to_string()).into())
     }
+}
+
+fn gap_error(gap: Range<Offset>, waits_for: &str) -> PartitionError {
+    let (first, last) = (gap.start, gap.end.plus(-1));
+    let reason =
+        format!("offsets {first} to {last} are in a missing segment, and wait {waits_for}");
+    StorageError::Read(reason).into()
 }
 
 fn headers(mut batches: &[u8]) -> impl Iterator<Item = BatchView<'_>> {
