@@ -54,7 +54,9 @@ impl World {
                     for store in broker.stores() {
                         store
                             .repairs
-                            .scrub(async |_| broker.process.sleep(1).await)
+                            .scrub(ringmain_base::TimestampMs::now, async |_| {
+                                broker.process.sleep(1).await
+                            })
                             .await;
                     }
                 });

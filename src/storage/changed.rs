@@ -26,6 +26,7 @@ pub enum Reader {
     ProducerCount,
     ProducerExpiry,
     HighWatermarks,
+    Scrub,
 }
 
 #[derive(Default)]

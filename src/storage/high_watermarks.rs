@@ -1,8 +1,9 @@
-//! Files with one offset for each of a core's partitions: `core-NNN/high-watermarks` and `core-NNN/expired-producers`.
+//! Files with one offset for each of a core's partitions: `core-NNN/high-watermarks`, `core-NNN/expired-producers`, and
+//! with [another value](crate::log::scrub::ScrubPosition), `core-NNN/scrub-positions`.
 //!
 //! ```text
-//! "RMHW"  u32 version  u32 CRC-32C of all that follows
-//! each: topic id (16)  i32 partition  i64 offset  i32 leader epoch of the offset before it
+//! "RMHW" or "RMSP"  u32 version  u32 CRC-32C of all that follows
+//! each: topic id (16)  i32 partition  value
 //! ```
 //! The offsets are lower bounds and never cause a truncation, so a stale, missing or damaged file does no harm.
 
@@ -23,8 +24,17 @@ use ringmain_io::disk::Disk;
 pub const HIGH_WATERMARKS: &str = "high-watermarks";
 /// Producers whose last write is below the offset have expired.
 pub const EXPIRED_PRODUCERS: &str = "expired-producers";
-const MAGIC: &[u8; 4] = b"RMHW";
-const ENTRY_BYTES: usize = 32;
+const KEY_BYTES: usize = 20;
+
+/// What a file has for each partition. Where the files of several cores differ, the greatest value counts.
+pub trait SavedValue: Copy + Ord {
+    const MAGIC: &[u8; 4];
+    const BYTES: usize;
+
+    fn put(&self, body: &mut Vec<u8>);
+    /// `bytes` has the length [`Self::BYTES`].
+    fn get(bytes: &[u8]) -> Self;
+}
 
 /// The epoch shows whether the log still has the same records below the offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,28 +43,55 @@ pub struct SavedOffset {
     pub offset: Offset,
 }
 
-pub type SavedOffsets = BTreeMap<PartitionKey, SavedOffset>;
+/// The `i64` offset, and then the `i32` epoch.
+impl SavedValue for SavedOffset {
+    const MAGIC: &[u8; 4] = b"RMHW";
+    const BYTES: usize = 12;
+
+    fn put(&self, body: &mut Vec<u8>) {
+        body.put_i64(self.offset.0);
+        body.put_i32(self.epoch_before.0);
+    }
+
+    fn get(mut bytes: &[u8]) -> Self {
+        Self {
+            offset: Offset(bytes.get_i64()),
+            epoch_before: LeaderEpoch(bytes.get_i32()),
+        }
+    }
+}
+
+pub type SavedOffsets<T = SavedOffset> = BTreeMap<PartitionKey, T>;
 
 /// Replaces the core's file. The core's folder must exist.
-pub async fn write<D: Disk>(
+pub async fn write<D: Disk, T: SavedValue>(
     disk: &D,
     data_dir: &Path,
     shard: ShardId,
     name: &str,
-    all: &SavedOffsets,
+    all: &SavedOffsets<T>,
 ) -> io::Result<()> {
-    let mut body = Vec::with_capacity(all.len() * ENTRY_BYTES);
+    let mut body = Vec::with_capacity(all.len() * (KEY_BYTES + T::BYTES));
     for (key, saved) in all {
         body.put_u128(key.topic_id.0.as_u128());
         body.put_i32(key.partition);
-        body.put_i64(saved.offset.0);
-        body.put_i32(saved.epoch_before.0);
+        saved.put(&mut body);
     }
-    replace_file(disk, &core_dir(data_dir, shard), name, &frame(MAGIC, &body)).await
+    replace_file(
+        disk,
+        &core_dir(data_dir, shard),
+        name,
+        &frame(T::MAGIC, &body),
+    )
+    .await
 }
 
 /// The newest entry of each partition in the files of all cores.
-pub async fn read_all<D: Disk>(disk: &D, data_dir: &Path, name: &str) -> SavedOffsets {
+pub async fn read_all<D: Disk, T: SavedValue>(
+    disk: &D,
+    data_dir: &Path,
+    name: &str,
+) -> SavedOffsets<T> {
     let mut all = SavedOffsets::new();
     for dir in core_dirs(disk, data_dir).await.unwrap_or_default() {
         let path = dir.join(name);
@@ -70,16 +107,13 @@ pub async fn read_all<D: Disk>(disk: &D, data_dir: &Path, name: &str) -> SavedOf
     all
 }
 
-fn merge(all: &mut SavedOffsets, file: &[u8]) -> Result<(), String> {
-    for mut entry in unframe(MAGIC, file)?.chunks_exact(ENTRY_BYTES) {
+fn merge<T: SavedValue>(all: &mut SavedOffsets<T>, file: &[u8]) -> Result<(), String> {
+    for mut entry in unframe(T::MAGIC, file)?.chunks_exact(KEY_BYTES + T::BYTES) {
         let key = PartitionKey {
             topic_id: TopicId(uuid::Uuid::from_u128(entry.get_u128())),
             partition: entry.get_i32(),
         };
-        let saved = SavedOffset {
-            offset: Offset(entry.get_i64()),
-            epoch_before: LeaderEpoch(entry.get_i32()),
-        };
+        let saved = T::get(entry);
         let known = all.entry(key).or_insert(saved);
         *known = saved.max(*known);
     }

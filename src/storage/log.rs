@@ -53,6 +53,7 @@ mod replication;
 mod retention;
 pub mod scan;
 mod scheduling;
+pub mod scrub;
 mod segment;
 mod space;
 mod tiering;

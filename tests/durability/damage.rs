@@ -8,7 +8,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use memchr::memmem;
-use rdkafka::Message;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::{Message, Offset, TopicPartitionList};
 use serde_json::Value;
 
 use crate::clients;
@@ -22,7 +23,7 @@ const BLOCK: usize = 4096;
 /// The positions of batch header fields.
 const LENGTH_AT: usize = 8;
 const EPOCH_AT: usize = 12;
-/// With values of this size, a fetch is sent from the file without inspecting its bytes.
+/// With values of this size, a fetch is checked while it is sent, and not by the partition's core.
 const LARGE: usize = 70_000;
 
 fn settings(more: &str) -> Settings {
@@ -318,6 +319,107 @@ fn a_small_fetch_is_checked_without_the_scrubber() {
     assert_eq!(ended.code, Some(0), "{ended:?}");
     wait_equal("the metric", 0, || broker.metric("damaged_replicas"));
     assert_eq!(fetch(&broker, 2), Ok(vec![(2, 0), (3, 0)]));
+}
+
+/// A librdkafka consumer with its default settings, which does not check CRCs.
+fn trusting_consumer(broker: &Broker) -> BaseConsumer {
+    let mut config = clients::config(&broker.bootstrap());
+    let consumer: BaseConsumer = config.set("group.id", "g").create().unwrap();
+    let mut list = TopicPartitionList::new();
+    list.add_partition_offset("t", 0, Offset::Beginning)
+        .unwrap();
+    consumer.assign(&list).unwrap();
+    consumer
+}
+
+#[test]
+fn a_large_fetch_serves_no_damaged_batch_even_after_it_was_served_intact() {
+    const TEXTS: [&str; 6] = ["a", "b", "c", "amount=100", "e", "f"];
+    for splices in [true, false] {
+        let config =
+            format!("ringmain.scrub.bytes.per.second = 0\nringmain.io.splice.enable = {splices}");
+        let Some(mut broker) = start(&config, &[]) else {
+            return;
+        };
+        for text in TEXTS {
+            write(&broker, text, LARGE);
+        }
+        broker.restart();
+        assert_consumed(&broker, &TEXTS);
+        let path = segment(&broker);
+        overwrite(&path, position_of(&path, "100;"), b"9");
+
+        let (consumer, mut offsets) = (trusting_consumer(&broker), 0..3);
+        clients::consume(&consumer, 3, TIMEOUT, |it| {
+            assert_eq!(Some(it.offset()), offsets.next());
+        });
+        wait_damaged(&broker);
+        let polled = consumer.poll(Duration::from_millis(300));
+        assert!(!matches!(polled, Some(Ok(_))), "splices: {splices}");
+        assert_eq!(fetch(&broker, 3), Err(code::KAFKA_STORAGE_ERROR));
+        assert_eq!(fetch(&broker, 4), Ok(vec![(4, 0), (5, 0)]));
+    }
+}
+
+#[test]
+fn a_first_batch_with_a_lowered_base_offset_is_not_served() {
+    let config = "ringmain.scrub.bytes.per.second = 0";
+    let Some(mut broker) = start(config, &[]) else {
+        return;
+    };
+    let batch = Batch::of(&["a", "b", "c"]).build();
+    for _ in 0..2 {
+        calls::produce_ok(&mut broker.wire(), "t", 0, batch.clone());
+    }
+    // Startup checks the batches after the last index entry.
+    for _ in 0..3 {
+        write(&broker, "later", 5_000);
+    }
+    broker.stop();
+    flip(&segment(&broker), batch.len() + 7, 1);
+    broker.start_again();
+    assert_eq!(fetch(&broker, 3), Err(code::KAFKA_STORAGE_ERROR));
+}
+
+/// The offset at which the saved pass over `t-0` continues; `i64::MAX` once it has found damage.
+fn saved_scrub_offset(broker: &Broker) -> i64 {
+    let file = fs::read(broker.data_dir().join("core-000/scrub-positions")).unwrap_or_default();
+    let field = |at: usize| Some(i64::from_be_bytes(*file.get(at..)?.first_chunk()?));
+    match (field(40), field(48)) {
+        (_, Some(0..)) => i64::MAX,
+        (next, _) => next.unwrap_or(0),
+    }
+}
+
+#[test]
+#[ignore = "gate"]
+fn scrubbing_continues_inside_a_segment_after_each_restart_and_remembers_damage() {
+    // A pass takes ten seconds.
+    let config = "ringmain.scrub.bytes.per.second = 524288";
+    let Some(mut broker) = start(config, &[]) else {
+        return;
+    };
+    let len = [(); 40].map(|()| write(&broker, "a", 131_072))[0];
+    broker.stop();
+    flip(&segment(&broker), 36 * len + 100, 8);
+    for run in 0.. {
+        let before = saved_scrub_offset(&broker);
+        if before >= 20 {
+            break;
+        }
+        broker.start_again();
+        wait_until("a save", || saved_scrub_offset(&broker) != before);
+        match run % 2 {
+            0 => broker.kill(),
+            _ => broker.stop(),
+        }
+        assert!(saved_scrub_offset(&broker) > before, "run {run}");
+    }
+    broker.start_again();
+    wait_damaged(&broker);
+    broker.stop();
+    let quiet = settings("ringmain.scrub.bytes.per.second = 0");
+    wait_damaged(&quiet.data_dir(broker.data_dir()).start());
 }
 
 #[test]

@@ -21,7 +21,7 @@ use ringmain_base::compact::SortCompact;
 use ringmain_base::log::{info, warn};
 
 use super::Partition;
-use ringmain_base::{NodeId, Offset, TimestampMs};
+use ringmain_base::{LeaderEpoch, NodeId, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::reports::ReplicaReport;
 use ringmain_io::disk::Disk;
@@ -35,6 +35,8 @@ const FULL_DISK_HOLD: Duration = Duration::from_secs(3);
 const FULL_DISK_REBUILD_ISR_MIN: usize = 2;
 /// The minimum time between two rebuilds of one replica.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// After this long, the scrubber sorts the logs again, to include those that have moved from another core.
+const SCRUB_ORDER_MS: u64 = 10_000;
 
 pub struct Repairs<D: Disk> {
     node: NodeId,
@@ -148,7 +150,9 @@ where
             is_full |= log.is_out_of_space();
             let is_offline = log.is_broken() || replica.is_diverged();
             report.offline.extend(is_offline.then_some(key));
-            report.damaged.extend(log.is_damaged().then_some(key));
+            let is_damaged =
+                log.damaged_segments().is_some() || !replica.unsettled_gaps().is_empty();
+            report.damaged.extend(is_damaged.then_some(key));
         }
         if is_full || (self.is_disk_full() && storage.is_short_of_space()) {
             self.full_until.set(Some(now + FULL_DISK_HOLD));
@@ -201,33 +205,38 @@ where
             if let Slot::Online(replica) = slot
                 && let Some(offset) = replica.log().take_suspect()
             {
-                verify(&replica, offset, &pace).await;
+                let log = replica.log();
+                log.verify_segment(offset, epoch_max(&replica), &pace).await;
             }
         }
     }
 
-    /// Verifies all records currently in the logs. Nothing else verifies the records that are spliced to consumers.
-    pub async fn scrub(&self, pace: impl AsyncFn(u64)) {
+    /// Verifies all records currently in the logs, to find damage before a reader does.
+    pub async fn scrub(&self, now: fn() -> TimestampMs, pace: impl AsyncFn(u64)) {
         for (_, replica) in self.logs.online() {
-            replica
-                .log()
-                .set_unscrubbed(Offset::ZERO..replica.log_end());
+            replica.log().begin_scrub();
         }
-        self.finish_scrub(pace).await;
+        self.finish_scrub(now, pace).await;
     }
 
     /// Finishes the current scrub pass, including one that began on another core.
-    pub(crate) async fn finish_scrub(&self, pace: impl AsyncFn(u64)) {
-        let keys: Vec<_> = self.logs.online().into_iter().map(|it| it.0).collect();
-        for key in keys {
-            while let Some(Slot::Online(replica)) = self.logs.get(key)
-                && let rest = replica.log().unscrubbed()
-                && !rest.is_empty()
-            {
-                let next = verify(&replica, rest.start.max(replica.log_start()), &pace).await;
-                replica
-                    .log()
-                    .set_unscrubbed(next.unwrap_or(rest.end)..rest.end);
+    pub(crate) async fn finish_scrub(&self, now: fn() -> TimestampMs, pace: impl AsyncFn(u64)) {
+        loop {
+            let online = self.logs.online().into_iter();
+            let turns = online.filter_map(|(key, it)| Some((it.log().scrub_turn()?, key)));
+            let mut turns: Vec<_> = turns.collect();
+            if turns.is_empty() {
+                return;
+            }
+            turns.sort_compact();
+            let sorted_at = now();
+            let is_recent = || now().0.abs_diff(sorted_at.0) < SCRUB_ORDER_MS;
+            for (_, key) in turns.into_iter().take_while(|_| is_recent()) {
+                while let Some(Slot::Online(replica)) = self.logs.get(key)
+                    && let log = replica.log()
+                    && log.scrub_turn().is_some()
+                    && log.scrub_segment(epoch_max(&replica), now, &pace).await
+                {}
             }
         }
     }
@@ -384,12 +393,7 @@ where
     }
 }
 
-async fn verify<D: Disk>(
-    replica: &Partition<D>,
-    offset: Offset,
-    pace: &impl AsyncFn(u64),
-) -> Option<Offset> {
-    // A sole replica's folder may have come from another cluster.
-    let epoch = Some(replica.leader_epoch()).filter(|it| it.0 >= 0 && !replica.is_sole_replica());
-    replica.log().verify_segment(offset, epoch, pace).await
+/// The highest leader epoch that a batch can have. A sole replica's folder may have come from another cluster.
+fn epoch_max<D: Disk>(replica: &Partition<D>) -> Option<LeaderEpoch> {
+    Some(replica.leader_epoch()).filter(|it| it.0 >= 0 && !replica.is_sole_replica())
 }

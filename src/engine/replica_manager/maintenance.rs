@@ -7,6 +7,7 @@ pub(crate) mod producers;
 pub(crate) mod repair;
 pub(crate) mod replication;
 pub(crate) mod retention;
+pub(crate) mod scrubbing;
 pub(crate) mod tiered;
 
 use std::io;
@@ -157,6 +158,7 @@ impl ReplicaManager {
             if store.storage.commit_log().is_some() {
                 this.save_high_watermarks(&store).await;
                 this.save_producer_expiry(&store).await;
+                this.save_scrub_positions(&store).await;
             }
             store.logs.close().await
         });

@@ -178,6 +178,7 @@ impl ReplicaManager {
                 });
                 store.saved_expiry.take();
                 this.restore_high_watermarks(&store).await;
+                this.restore_scrub_positions(&store).await;
                 store.or_fail(store.logs.finish_recovery(found).await)
             }
         });

@@ -37,6 +37,7 @@ use ringmain_storage::CoreStorage;
 use ringmain_storage::backlog::BacklogSetup;
 use ringmain_storage::changed::Reader;
 use ringmain_storage::high_watermarks::{EXPIRED_PRODUCERS, HIGH_WATERMARKS, SavedOffsets};
+use ringmain_storage::log::scrub::{SCRUB_POSITIONS, ScrubPosition};
 use ringmain_storage::log_manager::{LogManager, ManagerSetup};
 
 pub(crate) const TICK_MS: u64 = 1000;
@@ -66,6 +67,7 @@ pub struct Store {
     pub(super) ballast: Arc<Ballast>,
     pub(super) has_ballast_failed: Cell<bool>,
     pub(super) high_watermarks: OffsetsFile,
+    pub(super) scrub_positions: OffsetsFile<ScrubPosition>,
     pub(super) expired_producers: OffsetsFile,
     /// The contents of `expired_producers`, kept until startup has opened the partitions.
     pub(super) saved_expiry: RefCell<SavedOffsets>,
@@ -126,6 +128,7 @@ impl Store {
             ballast: Arc::clone(&dirs.get(dir).ballast),
             has_ballast_failed: Cell::new(false),
             high_watermarks: OffsetsFile::new(HIGH_WATERMARKS, Reader::HighWatermarks),
+            scrub_positions: OffsetsFile::new(SCRUB_POSITIONS, Reader::Scrub),
             expired_producers: OffsetsFile::new(EXPIRED_PRODUCERS, Reader::ProducerExpiry),
             saved_expiry: RefCell::default(),
         })

@@ -202,8 +202,9 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             // These describe the log's tasks and its place in queues, not its records.
             new.config = old.config.clone();
             new.condition = old.condition.clone();
-            let unscrubbed = &old.integrity.unscrubbed;
-            new.integrity.unscrubbed = unscrubbed.start..unscrubbed.end.min(new.log_end);
+            let mut scrub = old.integrity.scrub.clone();
+            scrub.unscrubbed.end = scrub.unscrubbed.end.min(new.log_end);
+            new.integrity.scrub = scrub;
             new.is_dirty = old.is_dirty;
             new.writer_runs = old.writer_runs;
             new.commit.is_waiting = old.commit.is_waiting;

@@ -6,7 +6,9 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use super::damage::{Damage, Fault};
+use super::locate::Locator;
 use super::scan::Found;
+use super::scrub::Scrub;
 use super::segment::Segment;
 use super::{Condition, Log, LogInner};
 use crate::backlog::demand::VOLUME_OPERATION_BYTES;
@@ -25,7 +27,15 @@ const STEP_BYTES: u64 = 128 << 10;
 /// After this many damaged ranges, the rest of a segment counts as unreadable.
 const DAMAGES_MAX: usize = 1024;
 
-/// Kept in memory only. It moves with the log between cores.
+/// Which part of a segment a scan reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ScanScope {
+    Whole,
+    /// From the given offset on. The scan advances the log's [scrub position](super::scrub).
+    Scrub,
+}
+
+/// What is known of a log's damage. It moves with the log between cores.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Integrity {
     suspect: Option<Offset>,
@@ -38,8 +48,7 @@ pub(super) struct Integrity {
     is_broken: bool,
     /// See [`Log::abandon`].
     pub(super) is_abandoned: bool,
-    /// What the current pass of the scrubber has yet to verify.
-    pub(super) unscrubbed: Range<Offset>,
+    pub(super) scrub: Scrub,
 }
 
 impl<D: Disk, S: DerivedState> Log<D, S> {
@@ -56,14 +65,6 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
 
     pub fn are_files_suspect(&self) -> bool {
         self.inner.state.borrow().integrity.are_files_suspect
-    }
-
-    pub fn unscrubbed(&self) -> Range<Offset> {
-        self.inner.state.borrow().integrity.unscrubbed.clone()
-    }
-
-    pub fn set_unscrubbed(&self, offsets: Range<Offset>) {
-        self.inner.state.borrow_mut().integrity.unscrubbed = offsets;
     }
 
     pub fn has_suspect(&self) -> bool {
@@ -114,6 +115,17 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         epoch_max: Option<LeaderEpoch>,
         pace: &impl AsyncFn(u64),
     ) -> Option<Offset> {
+        self.scan_segment(offset, ScanScope::Whole, epoch_max, pace)
+            .await
+    }
+
+    pub(super) async fn scan_segment(
+        &self,
+        offset: Offset,
+        scope: ScanScope,
+        epoch_max: Option<LeaderEpoch>,
+        pace: &impl AsyncFn(u64),
+    ) -> Option<Offset> {
         let inner = &self.inner;
         let (segment, next) = {
             let state = inner.state.borrow();
@@ -132,13 +144,26 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         if segment.is_missing.get() {
             return next;
         }
-        let scanned = inner.scan(&segment, epoch_max, pace).await;
+        let from = match scope {
+            ScanScope::Whole => None,
+            ScanScope::Scrub => inner.find_place(&segment, offset).await,
+        };
+        let from = from.unwrap_or(Place {
+            position: 0,
+            offset: segment.base,
+        });
+        let scanned = inner.scan(&segment, (from, scope), epoch_max, pace).await;
         if !scanned.as_ref().is_ok_and(Vec::is_empty) {
             inner.explain_failed_read(&segment).await;
         }
         match scanned {
             _ if inner.has_given_up(&segment) || segment.is_missing.get() => {}
-            Ok(found) => inner.note_damage(&segment, found),
+            Ok(found) => {
+                let mut all = segment.damage.borrow().clone();
+                all.retain(|it| it.bytes.start < from.position);
+                all.extend(found);
+                inner.note_damage(&segment, all);
+            }
             Err(error) => ringmain_base::log::warn!(%error, "cannot verify a segment"),
         }
         next
@@ -205,13 +230,28 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         segment.damage.replace(found);
     }
 
-    /// Returns all damage in the written part of the segment.
+    /// Returns the place at which a scan can begin in the middle of a segment, if a batch begins there.
+    async fn find_place(&self, segment: &Segment<D::File>, offset: Offset) -> Option<Place> {
+        if offset <= segment.base || !segment.damage.borrow().is_empty() {
+            return None;
+        }
+        let open = self.open_for_reading(segment).await.ok()?;
+        let batch = Locator::new(self, segment, &open)
+            .find(offset)
+            .await
+            .ok()??;
+        let position = batch.start;
+        (batch.base_offset >= offset).then_some(Place { position, offset })
+    }
+
+    /// Returns all damage in the written part of the segment, from a place on.
     ///
     /// # Errors
     /// A read failed for a reason other than damage to the file.
     async fn scan(
         &self,
         segment: &Segment<D::File>,
+        (at, scope): (Place, ScanScope),
         epoch_max: Option<LeaderEpoch>,
         pace: &impl AsyncFn(u64),
     ) -> Result<Vec<Damage>, ReadError> {
@@ -223,10 +263,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             return Ok(Vec::new());
         }
         let mut scan = Scan {
-            at: Place {
-                position: 0,
-                offset: segment.base,
-            },
+            at,
+            scope,
             end,
             epoch_max,
             found: Vec::new(),
@@ -319,6 +357,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
                 scan.at = behind;
             }
             if behind.position - paced >= STEP_BYTES {
+                // Damage is noted only at the end of the scan, so a scan that resumes must find it again.
+                if scan.scope == ScanScope::Scrub && scan.found.is_empty() {
+                    let unscrubbed = &mut self.state.borrow_mut().integrity.scrub.unscrubbed;
+                    unscrubbed.start = behind.offset.min(unscrubbed.end.plus(-1));
+                }
                 // Each run in the backlog costs one I/O operation, however small it is.
                 let run_bytes = open.take_run_reads() * VOLUME_OPERATION_BYTES;
                 pace((behind.position - paced).max(run_bytes)).await;
@@ -382,6 +425,7 @@ struct Place {
 /// A scan in progress.
 struct Scan {
     at: Place,
+    scope: ScanScope,
     end: Place,
     epoch_max: Option<LeaderEpoch>,
     found: Vec<Damage>,

@@ -9,19 +9,19 @@ use crate::replica_manager::{Replica, Store};
 use ringmain_base::PartitionKey;
 use ringmain_io::local::Semaphore;
 use ringmain_storage::changed::Reader;
-use ringmain_storage::high_watermarks::{self, SavedOffset, SavedOffsets};
+use ringmain_storage::high_watermarks::{self, SavedOffset, SavedOffsets, SavedValue};
 use ringmain_storage::log_manager::Slot;
 
-pub(crate) struct OffsetsFile {
+pub(crate) struct OffsetsFile<T = SavedOffset> {
     name: &'static str,
     reader: Reader,
-    offsets: RefCell<Rc<SavedOffsets>>,
+    offsets: RefCell<Rc<SavedOffsets<T>>>,
     /// The file may have other offsets, such as an earlier run's.
     is_stale: Cell<bool>,
     writing: Semaphore,
 }
 
-impl OffsetsFile {
+impl<T: SavedValue> OffsetsFile<T> {
     pub fn new(name: &'static str, reader: Reader) -> Self {
         Self {
             name,
@@ -33,7 +33,7 @@ impl OffsetsFile {
     }
 
     /// Reads the offsets that all cores saved in the last run.
-    pub async fn read(&self, store: &Store) -> SavedOffsets {
+    pub async fn read(&self, store: &Store) -> SavedOffsets<T> {
         let saved = high_watermarks::read_all(store.disk(), &store.path, self.name).await;
         if !saved.is_empty() {
             self.is_stale.set(true);
@@ -45,7 +45,7 @@ impl OffsetsFile {
         self.writing.free() == 0
     }
 
-    pub async fn save(&self, store: &Store, offset_of: impl Fn(&Replica) -> Option<SavedOffset>) {
+    pub async fn save(&self, store: &Store, offset_of: impl Fn(&Replica) -> Option<T>) {
         let _permit = self.writing.acquire(1).await;
         for key in store.logs.take_changed(self.reader) {
             match store.logs.get(key) {
@@ -66,7 +66,7 @@ impl OffsetsFile {
         }
     }
 
-    fn set(&self, key: PartitionKey, offset: Option<SavedOffset>) {
+    fn set(&self, key: PartitionKey, offset: Option<T>) {
         let mut shared = self.offsets.borrow_mut();
         let offsets = Rc::make_mut(&mut *shared);
         let former = match offset {

@@ -23,8 +23,6 @@ use ringmain_storage::log_manager::Slot;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const SINGLE_NODE_INTERVAL: Duration = Duration::from_secs(1);
-/// Between passes, the scrubber checks at this interval for replicas that have moved from another core.
-const ARRIVALS_INTERVAL: Duration = Duration::from_secs(60);
 /// The rate at which a core verifies suspect segments.
 const SUSPECT_BYTES_PER_SECOND: f64 = 128e6;
 /// After querying the peers about all gaps, a log store pauses for as long as that took, up to this limit.
@@ -143,32 +141,6 @@ impl ReplicaManager {
         zip(filling, zip(repairing, self.run_scrubber(&store))).await;
     }
 
-    async fn run_scrubber(&self, store: &Store) {
-        let config = self.config();
-        let stores: usize = self.0.dirs.iter().map(|(_, it)| it.shards.len()).sum();
-        let rate = config.disks.scrub_bytes_per_second as f64 / stores as f64;
-        if rate > 0.0 {
-            let cores = || 1.0 + self.core_budgets().lending().with_partitions as f64;
-            let pace = async |bytes| paced(rate * cores())(bytes).await;
-            loop {
-                store.repairs.scrub(&pace).await;
-                let next_at = monotonic_now().saturating_add(config.disks.scrub_interval);
-                loop {
-                    executor::sleep(
-                        next_at
-                            .saturating_sub(monotonic_now())
-                            .min(ARRIVALS_INTERVAL),
-                    )
-                    .await;
-                    if monotonic_now() >= next_at {
-                        break;
-                    }
-                    store.repairs.finish_scrub(&pace).await;
-                }
-            }
-        }
-    }
-
     /// Starts only a few rebuilds at a time, because elections wait meanwhile. Returns false if no rebuild is needed.
     async fn start_rebuilds(&self, store: &Rc<Store>) -> bool {
         let lock = Rc::new(self.0.applied.lock().acquire(1).await);
@@ -211,7 +183,7 @@ impl ReplicaManager {
     }
 }
 
-fn paced(bytes_per_second: f64) -> impl AsyncFn(u64) {
+pub(super) fn paced(bytes_per_second: f64) -> impl AsyncFn(u64) {
     async move |bytes| {
         executor::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second)).await
     }
