@@ -22,6 +22,7 @@ use ringmain_command::options::{ConnectArgs, distinct, parse_broker_setting};
 use ringmain_command::output::{print_json, print_line};
 use ringmain_command::{Failure, print_notice};
 use ringmain_config::families::identity;
+use ringmain_config::levels::is_cluster_only;
 use ringmain_config::per_core::node_wide_key;
 use ringmain_config::units::plain_broker_value;
 
@@ -208,10 +209,12 @@ fn alter(args: &TargetArgs, set: &[(String, String)], unset: &[&str]) -> Result<
         false => Some(cluster.broker_configs(scope)?),
     };
     let is_stored = |name: &str| {
-        stored.as_ref().is_none_or(|stored| {
-            (stored.iter())
-                .any(|it| identity(&it.name) == identity(name) && it.source == scope.source())
-        })
+        // A broker does not describe a value of its own that has no effect.
+        (own.is_some() && is_cluster_only(name))
+            || stored.as_ref().is_none_or(|stored| {
+                (stored.iter())
+                    .any(|it| identity(&it.name) == identity(name) && it.source == scope.source())
+            })
     };
     let (removed, absent): (Vec<&str>, Vec<&str>) = unset.iter().partition(|it| is_stored(it));
 

@@ -15,6 +15,7 @@ pub mod reports;
 pub mod balancing;
 pub mod controller;
 pub mod planner;
+pub mod settings;
 
 pub mod directory_check;
 pub mod identity;

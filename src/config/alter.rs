@@ -73,6 +73,12 @@ pub struct Change {
     pub value: Option<String>,
 }
 
+impl Change {
+    pub fn is_deletion(&self) -> bool {
+        self.operation == 1
+    }
+}
+
 impl fmt::Debug for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let value = self.value.as_deref();
@@ -246,11 +252,10 @@ pub enum Operation<'a> {
 /// The checks that Kafka makes before it looks at single settings.
 pub fn checked_operations(changes: &[Change]) -> Result<Vec<(&str, Operation<'_>)>, AlterError> {
     check_duplicates(changes.iter().map(|change| change.name.as_str()))?;
-    let deletes = |change: &&Change| change.operation == 1;
     check_nulls(
         changes
             .iter()
-            .filter(|change| !deletes(change) && change.value.is_none())
+            .filter(|change| !change.is_deletion() && change.value.is_none())
             .map(|change| change.name.as_str()),
     )?;
     changes

@@ -87,9 +87,8 @@ pub struct BrokerConfig {
     pub token_expiry_check_interval: Duration,
     pub checkpoint_interval_ms: u64,
     pub retention_check_interval_ms: u64,
-    pub cleaner_enable: bool,
     pub cleaner_backoff_ms: u64,
-    /// Partitions that each core compacts at a time.
+    /// Partitions that each core compacts at a time; 0 while `log.cleaner.enable` is false.
     pub cleaner_threads: usize,
     /// The part of the deduplication buffer that keys may fill, across all cores.
     pub cleaner_key_bytes: usize,
@@ -221,9 +220,11 @@ impl BrokerConfig {
                 .duration("delegation.token.expiry.check.interval.ms"),
             checkpoint_interval_ms: reader.unsigned("log.flush.offset.checkpoint.interval.ms"),
             retention_check_interval_ms: reader.unsigned("log.retention.check.interval.ms"),
-            cleaner_enable: reader.boolean("log.cleaner.enable"),
             cleaner_backoff_ms: reader.unsigned("log.cleaner.backoff.ms"),
-            cleaner_threads: reader.unsigned("log.cleaner.threads"),
+            cleaner_threads: match reader.boolean("log.cleaner.enable") {
+                true => reader.unsigned("log.cleaner.threads"),
+                false => 0,
+            },
             cleaner_io_max_bytes_per_second: reader.double("log.cleaner.io.max.bytes.per.second"),
             cleaner_dedupe_buffer_bytes: dedupe_bytes,
             cleaner_key_bytes: (dedupe_bytes as f64 * load_factor) as usize,

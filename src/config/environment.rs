@@ -8,10 +8,12 @@ use super::listener_keys::ListenerKey;
 use ringmain_base::compact::SortCompact;
 
 const PREFIX: &str = "KAFKA_";
-pub(super) const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
+const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 
 /// Variables for the image's scripts and the JVM, which are not settings.
 const NOT_SETTINGS: &[&str] = &[
+    "DATA",
+    "EXTRA_FLAGS",
     "GC_LOG_OPTS",
     "HEAP_OPTS",
     "HOME",
@@ -22,6 +24,7 @@ const NOT_SETTINGS: &[&str] = &[
     "LOG4J_LOGGERS",
     "LOG4J_OPTS",
     "LOG4J_ROOT_LOGLEVEL",
+    "MOUNTED_CONF_DIR",
     "OPTS",
     "TOOLS_LOG4J_LOGLEVEL",
     "VERSION",
@@ -49,18 +52,28 @@ impl Variable {
 pub(super) fn variables(environment: &[(OsString, OsString)]) -> Vec<Variable> {
     let variable = |(name, value): &(OsString, OsString)| {
         let (name, value) = (name.to_str()?, value.to_str());
-        let suffix = name
-            .strip_prefix(BITNAMI_PREFIX)
-            .or(name.strip_prefix(PREFIX))?;
-        (!NOT_SETTINGS.contains(&suffix) && !is_service_link(name, value)).then(|| Variable {
+        let key = key_of_variable(name).filter(|_| !is_service_link(name, value))?;
+        Some(Variable {
             name: name.to_owned(),
-            key: key_of(suffix),
+            key,
             value: value.map(|it| it.trim_ascii().to_owned()),
         })
     };
     let mut variables: Vec<Variable> = environment.iter().filter_map(variable).collect();
     variables.sort_compact_by(|a, b| (a.is_bitnami(), &a.name).cmp(&(b.is_bitnami(), &b.name)));
     variables
+}
+
+/// The value of a variable. As for the images' scripts, an empty variable is not set.
+pub(super) fn text<'a>(environment: &'a [(OsString, OsString)], name: &str) -> Option<&'a str> {
+    let (_, value) = environment.iter().find(|it| it.0 == name)?;
+    Some(value.to_str()?.trim_ascii()).filter(|it| !it.is_empty())
+}
+
+/// The setting that a variable stands for, which may be unknown.
+pub(super) fn key_of_variable(name: &str) -> Option<String> {
+    let suffix = (name.strip_prefix(BITNAMI_PREFIX)).or(name.strip_prefix(PREFIX))?;
+    (!NOT_SETTINGS.contains(&suffix)).then(|| key_of(suffix))
 }
 
 /// One underscore stands for `.`, two for `_` and three for `-`.

@@ -2,9 +2,11 @@
 //!
 //! Each source overrides those before it: `--profile`, `--config`, `KAFKA_*` variables, `--override`, other options.
 
+mod bitnami;
 mod debezium;
 mod files;
 mod images;
+mod indirect;
 mod jaas_file;
 mod security;
 #[cfg(test)]
@@ -84,17 +86,25 @@ impl BrokerConfig {
                 loading.read_file(path, option);
             }
         }
+        let environment = match extra.reads_environment {
+            true => loading.read_file_variables(&extra.environment),
+            false => extra.environment.clone(),
+        };
+        let bitnami = bitnami::Bitnami::new(&environment, overrides.config.as_deref());
+        let debezium = debezium::Debezium(&environment);
         if extra.reads_environment {
-            loading.read_variables(&extra.environment);
+            loading.drop_debezium_identity(debezium);
+            loading.read_variables(&environment, bitnami);
+            loading.read_bitnami_flags(bitnami);
         } else {
-            loading.warn_of_unread_variables(&extra.environment);
+            loading.warn_of_unread_variables(&environment);
         }
         for assignment in &extra.assignments {
             loading.read_assignment(assignment);
         }
         loading.resolve_placeholders(&extra.environment);
         if extra.reads_environment {
-            let debezium = debezium::Debezium(&extra.environment);
+            loading.refuse_unsupported_variables(&environment);
             if overrides.listen.is_none() {
                 loading.apply_debezium_listener(debezium);
                 loading.apply_container_listeners();
@@ -105,7 +115,8 @@ impl BrokerConfig {
             loading.advertise_host_name(&variables::host_name(extra));
         }
         if extra.reads_environment {
-            loading.read_jaas_file(&extra.environment);
+            loading.read_bitnami_certificates(bitnami);
+            loading.read_jaas_file(&environment, bitnami);
         }
         loading.finish(overrides, is_single_node)
     }

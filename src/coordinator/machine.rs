@@ -82,6 +82,10 @@ pub trait GroupConfigs {
     fn settings(&self, group: &str) -> Option<GroupSettings>;
     /// The `assignment.interval.ms` of that kind of group, or the broker's default for it.
     fn assignment_interval(&self, group: &str, kind: GroupKind) -> Duration;
+    /// The cluster's `offsets.retention.minutes`, which replaces the one in the coordinator's settings.
+    fn offsets_retention_ms(&self) -> Option<i64> {
+        None
+    }
 }
 
 /// The state machine. Its stored state changes only in [`GroupCoordinator::replay`].
@@ -180,6 +184,11 @@ impl GroupCoordinator {
     fn assignment_interval(&self, group: &str, kind: GroupKind) -> Duration {
         let configs = self.configs.as_ref();
         configs.map_or(Duration::ZERO, |it| it.assignment_interval(group, kind))
+    }
+
+    fn offsets_retention_ms(&self) -> i64 {
+        let in_force = (self.configs.as_ref()).and_then(|it| it.offsets_retention_ms());
+        in_force.unwrap_or(self.settings.offsets_retention_ms)
     }
 
     pub fn group_count(&self) -> usize {

@@ -13,6 +13,13 @@ pub fn mount_id(path: &Path) -> io::Result<u64> {
     Ok(rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id)
 }
 
+/// Returns the mount of a path that exists.
+pub fn mount_of(path: &Path) -> Option<MountInfo> {
+    let id = mount_id(path).ok()?;
+    let mounts = MountInfos::from_file("/proc/self/mountinfo").ok()?.0;
+    (mounts.into_iter()).find(|it| u64::try_from(it.mnt_id) == Ok(id))
+}
+
 /// Whether a direct write with `RWF_DSYNC` is known to be as durable as one followed by an fsync. On FUSE, for example,
 /// the flag causes no fsync. Unlike `fstatfs`, this never waits for a file server.
 pub(crate) fn honours_dsync(file: BorrowedFd<'_>) -> bool {
@@ -40,7 +47,6 @@ pub fn why_not_durable(mount_id: u64) -> Option<&'static str> {
 
 /// `mounts` must be all visible mounts, oldest first.
 pub fn why_volatile(mount: &MountInfo, mounts: &[MountInfo]) -> Option<&'static str> {
-    let is_in_memory = |mount: &MountInfo| matches!(mount.fs_type.as_str(), "tmpfs" | "ramfs");
     if is_in_memory(mount) {
         return Some("held in memory only");
     }
@@ -58,6 +64,10 @@ pub fn why_volatile(mount: &MountInfo, mounts: &[MountInfo]) -> Option<&'static 
     let holder = holders.max_by_key(|it| it.mount_point.as_os_str().len())?;
     (is_in_memory(holder) && upper.exists())
         .then_some("an overlay whose upper layer is held in memory only")
+}
+
+pub fn is_in_memory(mount: &MountInfo) -> bool {
+    matches!(mount.fs_type.as_str(), "tmpfs" | "ramfs")
 }
 
 pub fn lacks_barriers(mount: &MountInfo) -> bool {

@@ -118,7 +118,7 @@ impl EffectiveSettings {
         {
             let reason = format!(
                 "waiting for usable dynamic settings: {problem}. To delete one, run `ringmain config unset KEY --broker {} \
-                 --bootstrap-controller HOST:PORT`",
+                 --bootstrap-controller HOST:PORT`, or without --broker for a cluster default",
                 self.config.node_id
             );
             state.health().set(HEALTH_PART, &reason);

@@ -16,6 +16,7 @@ use ringmain_base::compact::SortCompact;
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::controller::internal_topics::Shortfall;
 use ringmain_cluster::image::NO_LEADER;
+use ringmain_cluster::settings::differences::DifferingSetting;
 use ringmain_config::Endpoint;
 use ringmain_engine::shard::ReplicaLag;
 use ringmain_observability::registry::append_text;
@@ -35,6 +36,9 @@ pub struct ClusterStatus {
     /// 0.3.0 and 0.4.0 do not send it.
     #[serde(default)]
     pub short_internal_topics: Vec<Shortfall>,
+    /// Releases up to 0.5.0 do not send it.
+    #[serde(default)]
+    pub differing_settings: Vec<DifferingSetting>,
     pub cordoned_brokers: Vec<i32>,
     /// 0.3.0 and 0.4.0 do not send it.
     #[serde(default)]
@@ -165,6 +169,7 @@ impl ClusterStatus {
         });
         Self {
             short_internal_topics: state.short_internal_topics(image),
+            differing_settings: state.differing_settings(image),
             balancing: Some(BalancingStatus::of(image, &state.rebalance_config())),
             ..Self::new(node, image, quorum, &[])
         }

@@ -5,6 +5,7 @@
 pub mod balancing;
 pub mod can_stop;
 pub mod cluster;
+pub mod differing_settings;
 pub mod disk_problems;
 mod disks;
 pub mod forget;

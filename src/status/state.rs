@@ -19,6 +19,8 @@ use ringmain_base::{NodeId, ShardId, TimestampMs};
 use ringmain_cluster::controller::internal_topics::{Shortfall, shortfalls};
 use ringmain_cluster::controller::stop_permit::StopPermit;
 use ringmain_cluster::quorum::{QuorumDescription, QuorumRequest};
+use ringmain_cluster::settings::differences::{self, DifferingSetting};
+use ringmain_cluster::settings::layers_in_force;
 use ringmain_cluster::{ControlHandle, MetadataImage};
 use ringmain_config::BrokerConfig;
 use ringmain_config::rebalance::RebalanceConfig;
@@ -279,6 +281,7 @@ impl AdminState {
         let mut status =
             ClusterStatus::new(self.node_id(), &image, quorum, &lock(&self.0.replica_lag));
         status.short_internal_topics = self.short_internal_topics(&image);
+        status.differing_settings = self.differing_settings(&image);
         status.balancing = Some(BalancingStatus::of(&image, &self.rebalance_config()));
         Some(status)
     }
@@ -288,6 +291,10 @@ impl AdminState {
         let config = self.has_broker_role().then_some(&self.0.config);
         let wanted = config.map(|it| it.cluster.internal_topics);
         shortfalls(image, wanted.unwrap_or_default())
+    }
+
+    pub(super) fn differing_settings(&self, image: &MetadataImage) -> Vec<DifferingSetting> {
+        differences::find(image, &layers_in_force(image, &self.0.config))
     }
 
     pub fn http_memory(&self) -> &Arc<HttpMemory> {

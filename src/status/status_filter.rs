@@ -11,11 +11,12 @@ use ringmain_security::node::without_principals;
 
 /// These fields are public, including everything nested in them. The stop checks were computed for the same audience,
 /// and internal topics have the same names everywhere.
-const PUBLIC: [&str; 20] = [
+const PUBLIC: [&str; 21] = [
     "address",
     "bottleneck",
     "cluster_id",
     "cores_in_use",
+    "differing_settings",
     "goal",
     "hold",
     "id",

@@ -33,6 +33,7 @@ mod kafka_config;
 mod kafka_scripts;
 mod last_records;
 mod links;
+mod packaging;
 mod pools;
 mod produce_input;
 mod profiles;

@@ -75,28 +75,18 @@ fn large_request() -> DescribeConfigsRequest {
 }
 
 #[test]
-fn a_default_must_fit_the_dynamic_settings_of_a_controller() {
+fn a_controller_takes_no_setting_of_its_own_that_only_brokers_use() {
     let cluster = start_pair();
-    let (at_broker, at_controller) = (&mut cluster[1].wire(), &mut connect(&cluster[2]));
-    let (own, default) = (
-        "log.cleaner.max.compaction.lag.ms",
-        "log.cleaner.min.compaction.lag.ms",
+    let wire = &mut connect(&cluster[2]);
+    let invalid = ResponseError::InvalidConfig.code();
+    assert_eq!(
+        calls::alter_brokers(wire, &["1", "2"], BYTES_MAX, "5000"),
+        [0, invalid]
     );
     assert_eq!(
-        calls::alter_brokers(at_controller, &["2"], own, "2000"),
-        [0]
+        calls::alter_brokers(wire, &["1", "2"], "log.retention.ms", "2000"),
+        [invalid; 2]
     );
-    // The broker has the change above once it has confirmed a later one.
-    assert_eq!(
-        calls::alter_brokers(at_broker, &["1"], BYTES_MAX, "5000"),
-        [0]
-    );
-    let invalid = ResponseError::InvalidRequest.code();
-    assert_eq!(
-        calls::alter_brokers(at_broker, &[""], default, "3000"),
-        [invalid]
-    );
-    assert_eq!(calls::alter_brokers(at_broker, &[""], default, "1000"), [0]);
 }
 
 #[test]
@@ -217,7 +207,7 @@ fn a_dedicated_controller_changes_configs_and_reassignments_while_all_brokers_ar
 
     let unknown = ResponseError::BrokerIdNotRegistered.code();
     assert_eq!(
-        calls::alter_brokers(wire, &["1", "3", "9"], BYTES_MAX, "5000"),
+        calls::alter_brokers(wire, &["1", "", "9"], BYTES_MAX, "5000"),
         [0, 0, unknown]
     );
     assert_eq!(bytes_max_of(wire, "3"), "5000");
@@ -355,7 +345,7 @@ fn a_controller_is_unregistered_once_it_is_no_voter() {
     // Unregistering is rejected while it has dynamic settings, because it would keep running without them.
     let id = other.to_string();
     assert_eq!(
-        calls::alter_brokers(at_controller, &[&id], BYTES_MAX, "5000"),
+        calls::alter_brokers(at_controller, &[&id], "num.replica.fetchers", "2"),
         [0]
     );
     let (code, message) = unregister(at_controller, other);
@@ -363,7 +353,10 @@ fn a_controller_is_unregistered_once_it_is_no_voter() {
         code == invalid && message.contains("dynamic settings"),
         "{code} {message}"
     );
-    assert_eq!(delete_override(at_controller, &id, BYTES_MAX), 0);
+    assert_eq!(
+        delete_override(at_controller, &id, "num.replica.fetchers"),
+        0
+    );
 
     // While it runs, it registers again.
     assert_eq!(unregister(at_controller, other).0, 0);

@@ -1,24 +1,29 @@
-//! The settings that elections depend on come from all nodes' files, and the safest value counts.
+//! The settings that elections and retention depend on come from all nodes' files, and the safest value counts.
 
 use std::fs;
 use std::process::Command;
 use std::sync::mpsc;
 
-use kafka_protocol::ResponseError::NotEnoughReplicas;
+use kafka_protocol::ResponseError::{InvalidConfig, NotEnoughReplicas};
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use rdkafka::ClientConfig;
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
+use rdkafka::{ClientConfig, Message};
 
 use crate::bootstrap_servers::set_servers;
-use crate::harness::node::Node;
-use crate::harness::{Cluster, TIMEOUT, wait_equal};
-use crate::support::broker_binary;
+use crate::clients;
+use crate::harness::node::{ADMIN_PORT, Node};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
+use crate::support::batch::{Batch, now_ms};
+use crate::support::{broker_binary, calls};
 
 const MIN_IN_SYNC: &str = "min.insync.replicas";
 const UNCLEAN: &str = "unclean.leader.election.enable";
 const FLUSH: &str = "log.flush.interval.messages";
+const RETENTION: &str = "log.retention.ms";
+const OFFSETS: &str = "offsets.retention.minutes";
+const RETENTION_CHECKS: (&str, &str) = ("log.retention.check.interval.ms", "50");
 const RELAXED: [(&str, &str); 3] = [(MIN_IN_SYNC, "1"), (UNCLEAN, "true"), (FLUSH, "1000")];
 
 /// The sources of DescribeConfigs.
@@ -163,16 +168,130 @@ fn the_files_replace_what_release_0_4_0_has_stored_but_not_a_dynamic_setting() {
 fn a_single_nodes_own_dynamic_setting_outlasts_its_growth_into_a_cluster() {
     let mut cluster = Cluster::configure(1, None, &[(MIN_IN_SYNC, "1")]);
     cluster.revive();
-    cluster.run("config set min.insync.replicas=2 --broker 1");
+    cluster.run("config set min.insync.replicas=2 log.retention.ms=-1 --broker 1");
+    cluster.run("config set ringmain.rebalance.disk.max.percent=50 --broker 1");
     cluster[1].stop();
     set_servers(&mut cluster, 1, &[1]);
     cluster.add_node(1).set(MIN_IN_SYNC, "1");
     cluster.revive();
+    assert_eq!(described(&cluster[2], RETENTION).0, "-1");
+    // In a cluster, this one has no effect on one node.
+    let percent = "ringmain.rebalance.disk.max.percent";
+    wait_equal("node 1's limit", DEFAULT, || {
+        described(&cluster[1], percent).1
+    });
+    wait_reported(&cluster, 1, "also set for single brokers (node 1: 50)");
+    cluster.run(&format!("config unset {percent} --broker 1"));
+    wait_equal("the settings that differ", false, || {
+        cluster[1].status()["differing_settings"]
+            .to_string()
+            .contains(percent)
+    });
     let described = |id| described(&cluster[id], MIN_IN_SYNC);
     wait_equal("node 2's value", "2".to_owned(), || described(2).0);
     assert_eq!(described(1), ("2".to_owned(), PER_BROKER));
     cluster.run("config unset min.insync.replicas --broker 1");
     wait_equal("node 2's value", "1".to_owned(), || described(2).0);
+}
+
+fn write_month_old_record(cluster: &Cluster, topic: &str) {
+    let month_ago_ms = now_ms() - 30 * 86_400_000;
+    cluster.append(topic, &Batch::of(&["old"]).timestamp(month_ago_ms));
+}
+
+/// Waits until `node`, which must lead `t`, has applied retention, and reads the first record of `t` with librdkafka.
+fn assert_record_survives(cluster: &Cluster, node: i32) {
+    // The second one expires in a later pass than the first, so a whole pass lies between.
+    for round in 0..2 {
+        let topic = format!("expiring-{node}-{round}");
+        cluster.create(&topic, &[node], &[("retention.ms", "1000")]);
+        write_month_old_record(cluster, &topic);
+        wait_equal("the log start", 1, || cluster.offset(&topic, -2));
+        cluster.run(&format!("topic delete {topic} --yes"));
+    }
+    assert_eq!(cluster.leader("t").id, node);
+    let consumer = clients::consumer(&cluster.bootstrap(), "t", 1);
+    clients::consume(&consumer, 1, TIMEOUT, |it| assert_eq!(it.offset(), 0));
+}
+
+#[track_caller]
+fn wait_reported(cluster: &Cluster, node: i32, words: &str) {
+    let line = format!(
+        "cluster status --admin {}",
+        cluster[node].address(ADMIN_PORT)
+    );
+    wait_until(words, || {
+        let output = cluster.command(&line).output().unwrap();
+        String::from_utf8_lossy(&output.stdout)
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ")
+            .contains(words)
+    });
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn replacements_with_silent_files_keep_what_the_cluster_kept() {
+    let mut cluster = Cluster::start(&[(RETENTION, "-1"), (OFFSETS, "99999"), RETENTION_CHECKS]);
+    cluster.create("t", &[3, 1, 2], &[]);
+    write_month_old_record(&cluster, "t");
+    (cluster.add_node(3)).set(RETENTION_CHECKS.0, RETENTION_CHECKS.1);
+    cluster[4].start();
+    cluster.run("cluster replace 3 --with 4 --yes");
+    cluster.wait_state("t", 4, &[1, 2, 4]);
+    assert_record_survives(&cluster, 4);
+    assert_eq!(described(&cluster[4], RETENTION), ("-1".to_owned(), FILE));
+    assert_eq!(described(&cluster[4], OFFSETS).0, "99999");
+    wait_reported(&cluster, 4, "(nodes 1, 2: -1; node 4: 604800000)");
+
+    // The other two are replaced under their own ids.
+    cluster[3].kill();
+    for id in [1, 2] {
+        cluster[id].stop();
+        cluster[id].wipe();
+        cluster[id].unset(RETENTION);
+        cluster[id].start();
+        cluster.wait_state("t", 4, &[1, 2, 4]);
+        wait_equal("the voters", 3, || {
+            cluster[4].status()["quorum"]["voters"]
+                .as_array()
+                .unwrap()
+                .len()
+        });
+    }
+    wait_reported(
+        &cluster,
+        4,
+        "log.retention.ms stays -1, which a former node had",
+    );
+    assert_eq!(described(&cluster[1], RETENTION).0, "-1");
+    assert_record_survives(&cluster, 4);
+
+    cluster.run("config set log.retention.ms=7d");
+    wait_equal("the log start", 1, || cluster.offset("t", -2));
+}
+
+#[test]
+fn a_setting_without_effect_on_one_node_is_refused_there() {
+    let cluster = Cluster::start(&[]);
+    for (key, value) in [
+        ("ringmain.rebalance.mode", "off"),
+        ("ringmain.rebalance.paused", "true"),
+        ("ringmain.leader.racks", "a"),
+        (RETENTION, "1000"),
+        ("log.cleanup.policy", "compact"),
+    ] {
+        let codes = calls::alter_brokers(&mut cluster[1].wire(), &["1", ""], key, value);
+        assert_eq!(codes, [InvalidConfig.code(), 0], "{key}");
+    }
+    let line = "config set ringmain.rebalance.mode=off --broker 2";
+    let output = cluster.command(line).output().unwrap();
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && message.contains("default for all brokers"),
+        "{message}"
+    );
 }
 
 #[test]

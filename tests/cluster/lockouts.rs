@@ -180,10 +180,12 @@ fn the_authority_can_be_replaced_in_three_rounds_and_in_no_other_order() {
 
 #[test]
 #[ignore = "gate"]
-fn a_default_must_fit_the_dynamic_settings_of_every_broker() {
-    let mut cluster = Cluster::start(&[]);
-    set(&cluster[3], "log.cleaner.min.compaction.lag.ms", "5000");
-    // Committed after that change, so node 1 has both.
+fn a_default_must_fit_the_file_of_every_broker() {
+    let mut cluster = Cluster::configure(3, None, &[]);
+    cluster[3].set("log.cleaner.min.compaction.lag.ms", "5000");
+    cluster.revive();
+    cluster.wait_healthy();
+    // Committed after node 3's file, so node 1 has both.
     cluster.create("barrier", &[1], &[]);
     let set_default = |value| {
         let key = "log.cleaner.max.compaction.lag.ms";

@@ -50,9 +50,9 @@ fn copy_of(path: &Path) -> PathBuf {
     copy
 }
 
-fn unset_through(cluster: &Cluster, controller: i32, key: &str, broker: i32) {
+fn unset_through(cluster: &Cluster, controller: i32, key: &str, scope: &str) {
     let address = cluster[controller].address(CONTROLLER_PORT);
-    let line = format!("config unset {key} --broker {broker} --bootstrap-controller {address}");
+    let line = format!("config unset {key}{scope} --bootstrap-controller {address}");
     // It is refused until the controller has fenced the broker.
     wait_until("the deletion", || {
         let mut command = cluster.command(&line);
@@ -107,24 +107,24 @@ fn a_broker_learns_that_its_unusable_settings_were_deleted() {
     set_path(&cluster[1], KEYS, &keys);
     cluster[1].stop();
     fs::remove_file(keys).unwrap();
-    unset_through(&cluster, 3, KEYS, 1);
+    unset_through(&cluster, 3, KEYS, " --broker 1");
     cluster[1].start();
     cluster.wait_state("t", 2, &[1, 2]);
     cluster.write("t", "after the key store");
 
     let trust = copy_of(&authority.truststore());
-    let lag = "log.cleaner.min.compaction.lag.ms";
+    let lag = "log.cleaner.max.compaction.lag.ms";
     set_path(&cluster[1], TRUST, &trust);
-    cluster.run(&format!("config set {lag}=5000 --broker 1"));
+    cluster.run(&format!("config set {lag}=4000"));
     cluster[1].stop();
     fs::remove_file(trust).unwrap();
-    cluster[1].set("log.cleaner.max.compaction.lag.ms", "4000");
+    cluster[1].set("log.cleaner.min.compaction.lag.ms", "5000");
     cluster[1].spawn();
-    for (key, cause) in [(lag, "does not fit"), (TRUST, TRUST)] {
+    for (key, scope, cause) in [(lag, "", "does not fit"), (TRUST, " --broker 1", TRUST)] {
         cluster[1].wait_log(&["waiting for usable dynamic settings"]);
         wait_until("the reason", || cluster[1].get("/readyz").1.contains(cause));
         assert!(!cluster[1].has_ready_line());
-        unset_through(&cluster, 3, key, 1);
+        unset_through(&cluster, 3, key, scope);
     }
     cluster[1].wait_ready();
     cluster.wait_state("t", 2, &[1, 2]);

@@ -88,7 +88,7 @@ def further_tools(cluster: DedicatedCluster, kafka: Kafka) -> None:
     """After `acls_configs_and_reassignments`."""
     for entity, setting in [
         ("--broker-defaults", "message.max.bytes=6000"),
-        ("--broker 2", "message.max.bytes=7000"),
+        ("--broker 2", "num.replica.fetchers=2"),
         ("--broker-logger 3", "root=WARN"),
     ]:
         tool(cluster, kafka, "ConfigCommand", f"--alter {entity} --add-config {setting}")

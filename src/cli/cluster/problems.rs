@@ -9,7 +9,7 @@ use ringmain_base::compact::{CollectCompact, SortCompact};
 use ringmain_base::text::counted;
 use ringmain_status::problems::Severity::{self, Critical, Warning};
 use ringmain_status::problems::{Commands, Nodes, Observer, Outage, Problem};
-use ringmain_status::{balancing, missing_records};
+use ringmain_status::{balancing, differing_settings, missing_records};
 
 #[derive(Debug)]
 pub(super) struct Entry<'a> {
@@ -116,6 +116,8 @@ fn of_nodes(report: &Report) -> Vec<Problem> {
     let mut found = nodes.problems(&commands);
     let shortfalls = replication.iter().flat_map(|it| &it.short_internal_topics);
     found.extend(shortfalls.map(|it| Problem::short_internal_topic(it, &commands)));
+    let differing = replication.iter().flat_map(|it| &it.differing_settings);
+    found.extend(differing.map(|it| differing_settings::problem(it, &commands)));
     let balancing = replication.and_then(|it| it.balancing.as_ref());
     found.extend(balancing.into_iter().flat_map(|it| it.problems(&commands)));
     found
@@ -175,6 +177,7 @@ fn is_new(report: &Report, problem: &Reported) -> bool {
         | "short_internal_topic"
         | "fragile_quorum"
         | balancing::KIND
+        | differing_settings::KIND
         | missing_records::KIND => false,
         // Metadata leaves out the topics that the user may not describe. The console counts them.
         "leaderless_partitions" => report.offline_partitions.is_empty(),

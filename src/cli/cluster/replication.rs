@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use ringmain_client::ClusterInfo;
 use ringmain_cluster::controller::internal_topics::Shortfall;
+use ringmain_cluster::settings::differences::DifferingSetting;
 use ringmain_config::secrets::HIDDEN;
 use ringmain_status::balancing::BalancingStatus;
 use ringmain_status::can_stop::StopCheck;
@@ -24,6 +25,7 @@ pub(super) struct Replication {
     pub under_min_isr_partitions: Vec<String>,
     pub single_copy_topics: Vec<String>,
     pub short_internal_topics: Vec<Shortfall>,
+    pub differing_settings: Vec<DifferingSetting>,
     pub replica_lag: Vec<FollowerLag>,
     pub stop_checks: Vec<StopCheck>,
 }
@@ -39,6 +41,7 @@ impl Replication {
             under_min_isr_partitions: status.under_min_isr_partitions,
             single_copy_topics: status.single_copy_topics,
             short_internal_topics: status.short_internal_topics,
+            differing_settings: status.differing_settings,
             replica_lag: status.replica_lag,
             stop_checks,
         }

@@ -14,7 +14,7 @@ use super::elect_leaders::{self, ElectionType};
 use super::failover::{Deadlines, Failover};
 use super::registration::{BrokerDefaults, RegistrationReply, RegistrationRequest, Restart};
 use super::sessions::{Heartbeat, Session, Sessions};
-use super::{features, internal_topics, isr, node_files};
+use super::{features, internal_topics, isr, node_files, retention_files};
 use crate::entries::MetadataEntry;
 use crate::image::balancing::REPAIRS_BY_DEFAULT;
 use crate::image::{
@@ -374,6 +374,7 @@ impl Controller {
             reported.or_else(|| node_files::stored_file(stored, node))
         };
         let mut settings = node_files::merge(image, stored, file_of);
+        retention_files::merge(image, &mut settings, file_of);
         for name in CONTROLLER_SETTINGS {
             match own.get(name) {
                 Some(text) => settings.insert(name.to_owned(), text.clone()),

@@ -22,7 +22,8 @@ mod assign;
 mod best_log;
 mod error;
 pub mod named_configs;
-mod node_files;
+pub(crate) mod node_files;
+pub(crate) mod retention_files;
 
 pub(crate) mod active;
 pub(crate) mod configs;

@@ -27,7 +27,7 @@ use ringmain_base::NodeId;
 const KEY_PREFIX: &str = "ringmain.file.";
 
 /// The file that the node reported last.
-pub(super) fn stored_file(defaults: &Overrides, node: NodeId) -> Option<Overrides> {
+pub(crate) fn stored_file(defaults: &Overrides, node: NodeId) -> Option<Overrides> {
     serde_json::from_str(defaults.get(&format!("{KEY_PREFIX}{node}"))?).ok()
 }
 

@@ -12,6 +12,7 @@ use ringmain_base::versions::VersionRange;
 use ringmain_base::{NodeId, PartitionIndex, TopicId};
 use ringmain_config::cluster::CORDONED;
 use ringmain_config::dir_moves::ALL_DIRS_CORDONED;
+pub use ringmain_config::levels::ELECTION_SETTINGS;
 use ringmain_config::{Endpoint, rebalance, schema_registry};
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -20,9 +21,6 @@ pub const NO_LEADER: NodeId = NodeId(-1);
 pub(crate) const MIN_IN_SYNC: &str = "min.insync.replicas";
 pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 pub(crate) const FLUSH_MESSAGES: &str = "log.flush.interval.messages";
-
-/// The broker settings that elections depend on. All nodes of a cluster take them from the metadata.
-pub const ELECTION_SETTINGS: [&str; 3] = [FLUSH_MESSAGES, MIN_IN_SYNC, UNCLEAN_ELECTION];
 
 pub const NUM_PARTITIONS: &str = "num.partitions";
 pub const DEFAULT_REPLICATION_FACTOR: &str = "default.replication.factor";
@@ -278,7 +276,7 @@ impl MetadataImage {
         applies.then(|| text.trim().to_ascii_lowercase().parse().ok())?
     }
 
-    /// The safest [`ELECTION_SETTINGS`] of all nodes' files, which replace each node's own. `None` until a second broker registers.
+    /// The safest [`ELECTION_SETTINGS`] and retention settings of all nodes' files, which replace each node's own. `None` until a second broker registers.
     pub fn election_defaults(&self) -> Option<&Overrides> {
         self.election_defaults.as_deref()
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::PlaneSettings;
 use super::message::BrokerMessage;
 use crate::controller::registration::{BrokerIdentity, RegistrationReply, RegistrationRequest};
+use crate::controller::retention_files;
 use crate::controller::sessions::Heartbeat;
 use crate::image::{ELECTION_SETTINGS, MetadataImage};
 use crate::reports::{BrokerEpoch, Incarnation, ReplicaReport};
@@ -64,6 +65,7 @@ impl Lifecycle {
         let cluster = &settings.cluster;
         let mut file = settings.static_entries.clone();
         file.retain(|name, _| ELECTION_SETTINGS.contains(&name.as_str()));
+        file.extend(retention_files::report(&settings.static_entries));
         Self {
             request: RegistrationRequest {
                 node: settings.node,

@@ -6,10 +6,10 @@ use std::ffi::OsString;
 use std::net::Ipv4Addr;
 
 use super::unknown::Origin;
-use super::variables::LISTENERS;
+use super::variables::{ADVERTISED, LISTENERS};
 use super::{Loading, Location};
 use crate::endpoint::parse_listeners;
-use crate::environment::Variable;
+use crate::environment::{self, Variable};
 use crate::layers::BrokerSettings;
 use crate::{bootstrap, cluster};
 
@@ -30,6 +30,7 @@ const ADDRESS_VARIABLES: [(&str, &str); 4] = [
 ];
 const CONTROLLER: &str = "CONTROLLER";
 const CONTROLLER_NAMES: &str = "controller.listener.names";
+const CONFIG_DIRECTORY: &str = "/kafka/config";
 const ROLES: &str = "process.roles";
 
 #[derive(Clone, Copy)]
@@ -41,10 +42,8 @@ impl<'a> Debezium<'a> {
         self.text(name).filter(|it| expectation(name, it).is_none())
     }
 
-    /// As for the image's script, an empty variable is not set.
     fn text(self, name: &str) -> Option<&'a str> {
-        let (_, value) = self.0.iter().find(|it| it.0 == name)?;
-        Some(value.to_str()?.trim_ascii()).filter(|it| !it.is_empty())
+        environment::text(self.0, name)
     }
 
     /// `None` if the environment was not written for that image.
@@ -89,6 +88,19 @@ fn expectation(name: &str, value: &str) -> Option<&'static str> {
 }
 
 impl Loading {
+    /// At each start, the image overwrites the id and the addresses in its file with those of its variables.
+    pub(super) fn drop_debezium_identity(&mut self, variables: Debezium<'_>) {
+        for key in ["broker.id", "node.id", LISTENERS, ADVERTISED] {
+            let location = self.locations.get(key);
+            if location.is_some_and(|it| it.source.starts_with(CONFIG_DIRECTORY))
+                && variables.location().is_some()
+            {
+                self.entries.remove(key);
+                self.locations.remove(key);
+            }
+        }
+    }
+
     pub(super) fn read_debezium_variables(&mut self, variables: Debezium<'_>) {
         for name in SIGNS {
             if let Some(expected) = variables.text(name).and_then(|it| expectation(name, it)) {
@@ -310,11 +322,6 @@ mod tests {
                 "NODE_ROLE=worker",
                 1,
                 "NODE_ROLE: has no effect, because it is not `combined`",
-            ),
-            (
-                "BROKER_ID_COMMAND=true",
-                1,
-                "BROKER_ID_COMMAND: has no effect: set KAFKA_NODE_ID",
             ),
         ] {
             let (config, warnings) = load(variables).unwrap();

@@ -1,5 +1,6 @@
 //! Variables that the start scripts of Bitnami's image and of ZooKeeper-era images turn into settings.
 
+use super::bitnami::Bitnami;
 use super::debezium::Debezium;
 use super::unknown::Origin;
 use super::variables::{ADVERTISED, LISTENERS};
@@ -24,18 +25,23 @@ const BITNAMI_KEYS: [&str; 7] = [
     "tls.client.auth",
 ];
 
+/// Whether the key is no setting, but one that an image's script reads.
+pub(super) fn is_image_key(key: &str) -> bool {
+    TOPIC_KEYS.contains(&key) || BITNAMI_KEYS.contains(&key)
+}
+
 /// The variables that [`Loading::read_image_variables`] reads, after all others.
 pub(super) struct ImageVariables(Vec<Variable>);
 
 impl ImageVariables {
-    pub fn take_from(variables: &mut Vec<Variable>) -> Self {
-        let is_bitnami = variables.iter().any(Variable::is_bitnami);
+    pub fn take_from(variables: &mut Vec<Variable>, bitnami: Bitnami<'_>) -> Self {
+        let is_bitnami = bitnami.config.is_some() || variables.iter().any(Variable::is_bitnami);
         let is_taken = |it: &mut Variable| {
             let key = it.key.as_str();
             BIND_KEYS.contains(&key)
                 || ADVERTISED_KEYS.contains(&key)
                 || TOPIC_KEYS.contains(&key)
-                || (is_bitnami && BITNAMI_KEYS.contains(&key))
+                || (is_bitnami && (BITNAMI_KEYS.contains(&key) || Bitnami::is_for_tls(it)))
         };
         Self(variables.extract_if(.., is_taken).collect())
     }
@@ -70,12 +76,13 @@ impl Loading {
         &mut self,
         variables: &ImageVariables,
         debezium: Debezium<'_>,
+        bitnami: Bitnami<'_>,
     ) {
         if let Some(location) = variables.first_location(&[ADVERTISED_KEYS, BIND_KEYS].concat()) {
             let derived = self.derive_listeners(variables, debezium, location);
             self.warn_of_host_and_port(variables, derived);
         }
-        self.read_bitnami_users(variables);
+        self.read_bitnami_users(variables, bitnami.jaas_file().is_some());
         let [topics, separators] = TOPIC_KEYS.map(|key| variables.get(key));
         if let Some((topics, location)) = topics.zip(variables.first_location(&TOPIC_KEYS)) {
             let topics = initial_topics::with_commas(topics, separators.unwrap_or_default());
@@ -168,8 +175,8 @@ impl Loading {
         address.is_wildcard().then(|| address.port.to_string())
     }
 
-    /// Unlike the image, this has no default user.
-    fn read_bitnami_users(&mut self, variables: &ImageVariables) {
+    /// Unlike the image, this has no default user. A mounted JAAS file replaces the variables' PLAIN users.
+    fn read_bitnami_users(&mut self, variables: &ImageVariables, has_jaas_file: bool) {
         let keys = ["client.users", "inter.broker.user", "controller.user"];
         let Some(location) = variables.first_location(&keys) else {
             return;
@@ -190,7 +197,9 @@ impl Loading {
         let mechanisms = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512".to_owned();
         self.set_unless_given("sasl.enabled.mechanisms", mechanisms, &location);
         if !users.is_empty() {
-            self.set_unless_given("sasl.jaas.config", plain_entry(own, &users), &location);
+            if !has_jaas_file {
+                self.set_unless_given("sasl.jaas.config", plain_entry(own, &users), &location);
+            }
             let credentials = users.iter().flat_map(|(name, password)| {
                 [256, 512].map(|bits| {
                     format!(r#"SCRAM-SHA-{bits}=[name="{name}",password="{password}"]"#)
@@ -204,7 +213,9 @@ impl Loading {
         if let Some((own, listener)) = variables.account("controller").zip(listener) {
             let prefix = format!("listener.name.{}", listener.trim().to_ascii_lowercase());
             let key = format!("{prefix}.plain.sasl.jaas.config");
-            self.set_unless_given(&key, plain_entry(Some(own), &[own]), &location);
+            if !has_jaas_file {
+                self.set_unless_given(&key, plain_entry(Some(own), &[own]), &location);
+            }
             let key = format!("{prefix}.sasl.enabled.mechanisms");
             self.set_unless_given(&key, "PLAIN".to_owned(), &location);
         }

@@ -1,9 +1,10 @@
-//! The JAAS file that `KAFKA_OPTS` names. Its entries become the `sasl.jaas.config` of the listeners that have none.
+//! The JAAS file that the JVM's options name, or that is mounted for Bitnami's image. Its entries become the `sasl.jaas.config` of the listeners that have none.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
+use super::bitnami::Bitnami;
 use super::{Loading, Location};
 use crate::jaas::{self, LoginEntry, SECTION};
 use crate::layers::BrokerSettings;
@@ -20,12 +21,30 @@ const MECHANISMS: [(&str, &str); 5] = [
     ("oauthbearer", OAUTH_MODULE),
 ];
 
+/// The variables whose options reach Kafka's JVM, highest precedence first.
+const JVM_VARIABLES: [&str; 8] = [
+    "_JAVA_OPTIONS",
+    "EXTRA_ARGS",
+    "KAFKA_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_HEAP_OPTS",
+    "JDK_JAVA_OPTIONS",
+    "JAVA_TOOL_OPTIONS",
+];
+
 impl Loading {
-    pub(super) fn read_jaas_file(&mut self, environment: &[(OsString, OsString)]) {
+    pub(super) fn read_jaas_file(
+        &mut self,
+        environment: &[(OsString, OsString)],
+        bitnami: Bitnami<'_>,
+    ) {
         let settings = BrokerSettings::from_static(self.entries.clone());
         let mut names = listeners::all_names(&settings);
         names.retain(|it| listeners::security_protocol(&settings, it).has_sasl());
-        let Some(path) = named_file(environment).filter(|_| !names.is_empty()) else {
+        let mounted = bitnami.jaas_file();
+        let path = mounted.as_deref().or_else(|| named_file(environment));
+        let Some(path) = path.filter(|_| !names.is_empty()) else {
             return;
         };
         let location = Location::named(path);
@@ -33,8 +52,7 @@ impl Loading {
         let sections = match providers::read_text(path).and_then(|it| jaas::parse_file(&it)) {
             Ok(sections) => sections,
             Err(reason) => {
-                let warning =
-                    format!("this JAAS file, which KAFKA_OPTS names, is ignored: {reason}");
+                let warning = format!("this JAAS file is ignored: {reason}");
                 return self.warnings.push(location.locate(warning));
             }
         };
@@ -60,8 +78,10 @@ impl Loading {
 }
 
 fn named_file(environment: &[(OsString, OsString)]) -> Option<&Path> {
-    let (_, options) = environment.iter().find(|(name, _)| name == "KAFKA_OPTS")?;
-    jaas::named_file(options)
+    JVM_VARIABLES.into_iter().find_map(|wanted| {
+        let (_, options) = environment.iter().find(|(name, _)| name == wanted)?;
+        jaas::named_file(options)
+    })
 }
 
 /// Kafka takes each option from the first entry of the module that has it.
@@ -130,6 +150,15 @@ mod tests {
             load(text, &[("KAFKA_SASL_JAAS_CONFIG", &inline)]).0,
             ["user_d=x;"; 2]
         );
+    }
+
+    #[test]
+    fn any_variable_with_options_for_the_jvm_can_name_the_file() {
+        let option = |path: &str| OsString::from(format!("-D{PROPERTY}={path}"));
+        let mut environment = vec![(OsString::from("JAVA_TOOL_OPTIONS"), option("/a"))];
+        assert_eq!(named_file(&environment), Some(Path::new("/a")));
+        environment.push(("EXTRA_ARGS".into(), option("/b")));
+        assert_eq!(named_file(&environment), Some(Path::new("/b")));
     }
 
     #[test]

@@ -337,9 +337,8 @@ fn bitnamis_variables_are_settings_and_users() {
         ("KAFKA_CLIENT_USERS", "a,b"),
         ("KAFKA_CLIENT_PASSWORDS", r"x,y\z"),
     ];
-    let (config, warnings) = environment(&variables).unwrap();
+    let (config, _) = environment(&variables).unwrap();
     assert_eq!(config.node_id.0, 0);
-    assert!(warnings[0].starts_with("KAFKA_CFG_*: "), "{warnings:?}");
     let entries = &config.settings.static_entries;
     assert!(entries["sasl.jaas.config"].ends_with(r#" required "user_a"="x" "user_b"="y\\z";"#));
     assert!(entries["ringmain.scram.initial.users"].ends_with(r#"512=[name="b",password="y\z"]"#));

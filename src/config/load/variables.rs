@@ -3,12 +3,13 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+use super::bitnami::Bitnami;
 use super::debezium::Debezium;
 use super::images::ImageVariables;
 use super::unknown::{Origin, is_setting};
 use super::{ExtraSources, Loading, Location, Warning};
 use crate::endpoint::{Endpoint, parse_listeners};
-use crate::environment::{self, BITNAMI_PREFIX, Variable};
+use crate::environment::{self, Variable};
 use crate::error::Problem;
 use crate::families::setting_of;
 use crate::layers::BrokerSettings;
@@ -26,18 +27,11 @@ const SECRET_FILES: [(&str, &str); 5] = [
     ("ssl.truststore.filename", "ssl.truststore.location"),
 ];
 
-/// Variables of other images that would change a node, and why they do not, or what to use instead.
-const UNREAD_VARIABLES: [(&str, &str); 6] = [
-    ("BROKER_ID_COMMAND", "set KAFKA_NODE_ID"),
+/// Variables of other images that a node does not need.
+const UNREAD_VARIABLES: [(&str, &str); 2] = [
     // A fixed id would defeat the check that keeps the data of two clusters apart.
     ("CLUSTER_ID", "a cluster generates its id when it forms"),
-    ("HOSTNAME_COMMAND", "set KAFKA_ADVERTISED_LISTENERS"),
-    ("PORT_COMMAND", "set KAFKA_ADVERTISED_LISTENERS"),
-    ("RACK_COMMAND", "set KAFKA_BROKER_RACK"),
-    (
-        "STORAGE_FORMAT_ARGS",
-        "a node formats its own directories; for --add-scram, set KAFKA_RINGMAIN_SCRAM_INITIAL_USERS",
-    ),
+    ("STORAGE_FORMAT_ARGS", "a node formats its own directories"),
 ];
 
 /// Uses `HOSTNAME`, which container engines set, under `--kafka-env`, and the kernel's node name otherwise.
@@ -56,18 +50,24 @@ pub(super) fn host_name(extra: &ExtraSources) -> String {
 }
 
 impl Loading {
-    pub(super) fn read_variables(&mut self, environment: &[(OsString, OsString)]) {
+    pub(super) fn read_variables(
+        &mut self,
+        environment: &[(OsString, OsString)],
+        bitnami: Bitnami<'_>,
+    ) {
         let mut variables = environment::variables(environment);
-        if variables.iter().any(Variable::is_bitnami) {
-            let warning = "read as by Bitnami's image, but without its mounted files";
-            let location = Location::named(format!("{BITNAMI_PREFIX}*"));
-            self.warnings.push(location.locate(warning.to_owned()));
-        }
         let debezium = Debezium(environment);
         // They come first, so that a variable with the prefix overrides them.
         variables.splice(..0, debezium.aliases());
-        let of_images = ImageVariables::take_from(&mut variables);
+        let of_images = ImageVariables::take_from(&mut variables, bitnami);
         for variable in variables {
+            if variable.is_bitnami() && self.is_set_by_bitnami_file(bitnami, &variable.key) {
+                let warning =
+                    "has no effect, because the mounted server.properties has this setting";
+                self.warnings
+                    .push(Location::named(&variable.name).locate(warning.to_owned()));
+                continue;
+            }
             let origin = match variable.is_bitnami() {
                 true => Origin::Kafka,
                 false => Origin::Variable,
@@ -92,7 +92,7 @@ impl Loading {
             });
         }
         self.read_debezium_variables(debezium);
-        self.read_image_variables(&of_images, debezium);
+        self.read_image_variables(&of_images, debezium, bitnami);
         let log_level = debezium
             .location()
             .map(|_| ("LOG_LEVEL", "set RINGMAIN_LOG"));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::{Setting, Support, UpdateMode, broker_settings, topic_settings, topic_synonyms};
+use crate::levels::is_cluster_only;
 use crate::validator::Validator;
 use crate::{BrokerConfig, Overrides};
 
@@ -97,6 +98,7 @@ fn update_note(setting: &Setting) -> &'static str {
     match setting.update {
         UpdateMode::ReadOnly => "",
         UpdateMode::PerBroker => " (per-broker)",
+        UpdateMode::ClusterWide if is_cluster_only(setting.name) => " (cluster default)",
         UpdateMode::ClusterWide => " (dynamic)",
     }
 }

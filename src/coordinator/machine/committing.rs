@@ -83,7 +83,7 @@ impl GroupCoordinator {
                 let is_same = last.offset.0 == offset.offset && last.metadata == offset.metadata;
                 let age_ms = now.0.saturating_sub(last.committed_at.0);
                 // An unchanged offset is still rewritten periodically, so that it does not expire before the source's.
-                if is_same && age_ms < self.settings.offsets_retention_ms / 100 {
+                if is_same && age_ms < self.offsets_retention_ms() / 100 {
                     return Ok(());
                 }
             }
@@ -226,7 +226,7 @@ impl GroupCoordinator {
                 (State::Stable, _) if subscribed.is_some() => UnusedSince::Commit,
                 _ => continue,
             };
-            let retention_ms = self.settings.offsets_retention_ms;
+            let retention_ms = self.offsets_retention_ms();
             let is_in_use = |topic: &str| {
                 let subscribed = subscribed.as_ref();
                 subscribed.is_some_and(|topics| topics.contains(topic))

@@ -34,6 +34,7 @@ use ringmain_observability::CommitLogUsage;
 
 /// The interval at which shutdown retries the commit log while it waits for an image update to finish.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl ReplicaManager {
     /// Must be called once the commit logs have started. `config` is the startup config.
@@ -55,14 +56,15 @@ impl ReplicaManager {
         if self.0.dirs.has_map() {
             tasks.push(executor::spawn_local(run_disk_moves(Rc::clone(core))));
         }
-        if config.cleaner_enable {
-            let shard_count = self.0.dirs.shard_count().into();
-            tasks.push(executor::spawn_local(run_compaction(
-                self.clone(),
-                shard_count,
-                compaction,
-            )));
-        }
+        let (this, shard_count) = (self.clone(), self.0.dirs.shard_count().into());
+        tasks.push(executor::spawn_local(async move {
+            // Until this process has registered, its image may have a cleanup policy that the cluster has given up.
+            // Retention needs no such wait, because only a leader applies it.
+            while this.own_id().is_none() {
+                executor::sleep(REGISTRATION_POLL_INTERVAL).await;
+            }
+            run_compaction(this, shard_count, compaction).await;
+        }));
         tasks
     }
 

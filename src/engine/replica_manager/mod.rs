@@ -138,7 +138,7 @@ impl ReplicaManager {
         let this = Self(Rc::new(Inner {
             stores: Stores::new(stores),
             failed: RefCell::default(),
-            applied: AppliedImage::new(BrokerConfig::clone(&setup.config), incarnation),
+            applied: AppliedImage::new(Arc::clone(&setup.config), incarnation),
             budgets: CoreBudgets::new(core_config, setup.budgets, setup.open_segments_max),
             producers: ProducerAdmission::default(),
             replica_metrics: ReplicaMetrics::new(shard, Arc::clone(&metrics)),

@@ -10,6 +10,7 @@
 mod checks;
 mod cordons;
 mod forgetting;
+mod persistence;
 mod preparing;
 mod watching;
 
@@ -24,6 +25,7 @@ use ringmain_base::sync::lock;
 use ringmain_cluster::identity::{DataDirectoryError, check_for_node, lock_checked, lock_for_node};
 use ringmain_cluster::quorum::check_metadata_exists;
 use ringmain_config::BrokerConfig;
+use ringmain_config::tier::{self, Location};
 use ringmain_io::device::within;
 use ringmain_placement::log_dirs::file::StoredDirs;
 use ringmain_placement::log_dirs::survey::{Content, Role};
@@ -33,6 +35,8 @@ pub(super) use cordons::report_cordons;
 pub(super) use forgetting::{Forgetter, exit_without_map};
 pub(super) use preparing::Joined;
 pub(super) use watching::{exit_if_fatal, watch};
+
+const STORE_CHECK_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The lock files, by their directories.
 pub(super) type Locks = Arc<Mutex<BTreeMap<PathBuf, File>>>;
@@ -65,6 +69,7 @@ impl HeldDirs {
     pub fn open(config: &BrokerConfig) -> Result<Self, NodeError> {
         config.check_cordoned_dirs().map_err(NodeError::Config)?;
         let mut held = checks::inspect(config).map_err(NodeError::Run)?;
+        held.check_persistence(config).map_err(NodeError::Config)?;
         check_metadata_dir(&held.metadata_dir, config).map_err(NodeError::Run)?;
         let file = lock_for_node(&held.metadata_dir, config.node_id).map_err(NodeError::run)?;
         lock(&held.locks).insert(held.metadata_dir.clone(), file);
@@ -91,9 +96,30 @@ impl HeldDirs {
     /// The checks of [`Self::open`] that write and lock nothing. Returns the directory of the metadata.
     pub fn check(config: &BrokerConfig) -> Result<PathBuf, String> {
         config.check_cordoned_dirs()?;
-        let metadata_dir = checks::inspect(config)?.metadata_dir.clone();
-        check_metadata_dir(&metadata_dir, config)?;
-        Ok(metadata_dir)
+        let held = checks::inspect(config)?;
+        held.check_persistence(config)?;
+        check_metadata_dir(&held.metadata_dir, config)?;
+        Ok(held.metadata_dir.clone())
+    }
+
+    /// Skips failed directories, whose disks may hang.
+    fn check_persistence(&self, config: &BrokerConfig) -> Result<(), String> {
+        let is_used = |it: &&Listed| config.cluster.has_broker_role || it.path == self.metadata_dir;
+        for listed in self
+            .listed
+            .iter()
+            .filter(|it| !it.has_failed())
+            .filter(is_used)
+        {
+            persistence::check("log.dirs", &listed.path)?;
+        }
+        persistence::check("metadata.log.dir", &self.metadata_dir)?;
+        if let Ok(Some(Location::Directory(dir))) = tier::location(&config.settings) {
+            // It may be on a file server that is down, which must not keep the node from starting.
+            let check = move || persistence::check(tier::URL, &dir);
+            return within(STORE_CHECK_WAIT_MAX, check).unwrap_or(Ok(()));
+        }
+        Ok(())
     }
 }
 

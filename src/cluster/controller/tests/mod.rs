@@ -21,6 +21,7 @@ mod partitions;
 mod placement;
 mod reassignments;
 mod restores;
+mod retention_files;
 mod tiers;
 mod topics;
 

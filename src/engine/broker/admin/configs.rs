@@ -26,12 +26,12 @@ use crate::broker::repeated;
 use ringmain_base::NodeId;
 use ringmain_cluster::controller::named_configs::{Named, NamedEdits};
 use ringmain_cluster::controller::{ConfigChange, ConfigEdit, validate_topic_name};
-use ringmain_cluster::image::ELECTION_SETTINGS;
-use ringmain_cluster::{ConfigResource, ControllerError, ControllerErrorKind, MetadataImage};
+use ringmain_cluster::{ConfigResource, ControllerError, ControllerErrorKind};
 use ringmain_config::alter::{self, Altered, BrokerScope, Change};
 use ringmain_config::describe::{
     DescribedSetting, describe_broker, describe_cluster_default, describe_topic,
 };
+use ringmain_config::levels::NodeKind;
 use ringmain_config::schema_registry::check_change_without_registry;
 use ringmain_config::{AlterError, BrokerConfig, BrokerSettings, Entries, group_overrides};
 use ringmain_io::executor;
@@ -314,10 +314,21 @@ fn edit(
         ConfigResource::Broker(id) => Some(*id).filter(|it| *it != config.node_id),
         _ => None,
     };
+    let kind = match resource {
+        ConfigResource::Broker(id) if image.dedicated_controller(*id).is_some() => {
+            NodeKind::DedicatedController
+        }
+        _ if config.cluster.is_clustered() || image.election_defaults().is_some() => {
+            NodeKind::BrokerOfCluster
+        }
+        _ => NodeKind::SingleNode,
+    };
     ConfigEdit::from_fn(move |present| {
         let altered = alter_broker(&config, scope, present, &requested_change).map_err(refused)?;
+        if scope == BrokerScope::ThisBroker {
+            check_level(kind, present, &requested_change)?;
+        }
         match scope {
-            BrokerScope::ClusterDefault => check_other_brokers(&config, &image, &altered.entries)?,
             BrokerScope::ThisBroker if let Some(node) = other_node => {
                 let is_in_service = image.is_in_service(node);
                 security::check_for_other_node(is_in_service, present, &altered.entries)?
@@ -331,20 +342,8 @@ fn edit(
                     "Another request changed this broker's TLS or SASL settings meanwhile; try again.".to_owned(),
                 ));
             }
-            BrokerScope::ThisBroker => {}
+            BrokerScope::ThisBroker | BrokerScope::ClusterDefault => {}
         }
-        if scope == BrokerScope::ThisBroker
-            && config.cluster.is_clustered()
-            && let Some(name) = ELECTION_SETTINGS.into_iter().find(|name| {
-                altered
-                    .entries
-                    .get(*name)
-                    .is_some_and(|it| present.get(*name) != Some(it))
-            })
-        {
-            return Err(ControllerErrorKind::InvalidConfig.with(format!("{name} must be the same on all brokers; set it as the default for all brokers, or on a topic.")));
-        }
-
         for warning in altered.warnings {
             warn!("{warning}");
         }
@@ -352,34 +351,24 @@ fn edit(
     })
 }
 
-/// Rejects defaults that conflict with another node's per-broker dynamic settings, because that node could not restart.
-fn check_other_brokers(
-    config: &BrokerConfig,
-    image: &MetadataImage,
-    defaults: &Entries,
+/// Rejects a setting that has no effect for one node. A stored one may be deleted, and does not block other changes.
+fn check_level(
+    kind: NodeKind,
+    present: &Entries,
+    requested_change: &RequestedChange,
 ) -> Result<(), ControllerError> {
-    let brokers = image.brokers().map(|it| ("broker", it.id));
-    let controllers = image
-        .dedicated_controllers()
-        .map(|(id, _)| ("controller", id));
-    for (role, other) in brokers
-        .chain(controllers)
-        .filter(|(_, id)| *id != config.node_id)
-    {
-        let own = image.broker_overrides(other);
-        let with = |defaults: &Entries| config.with_dynamic(defaults.clone(), own.clone());
-        if !own.is_empty()
-            && let Err(problems) = with(defaults)
-            && with(image.broker_default_overrides()).is_ok()
-        {
-            let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
-            return Err(ControllerErrorKind::InvalidRequest.with(format!(
-                "This conflicts with the dynamic settings of {role} {other}: {}. Alter those first.",
-                problems.join("; ")
-            )));
-        }
-    }
-    Ok(())
+    let refusal = match requested_change {
+        RequestedChange::Replace(named) => (named.iter())
+            .filter(|(name, value)| present.get(name) != value.as_ref())
+            .find_map(|(name, _)| kind.refusal(name)),
+        RequestedChange::Change(changes) => (changes.iter())
+            .filter(|it| !it.is_deletion())
+            .find_map(|it| kind.refusal(&it.name)),
+    };
+    refusal.map_or(
+        Ok(()),
+        |it| Err(ControllerErrorKind::InvalidConfig.with(it)),
+    )
 }
 
 fn alter_broker(
@@ -624,6 +613,30 @@ mod tests {
             .collect();
         let once = "Each resource must appear at most once.";
         assert_eq!(messages, [once, "of its own", "of its own", once]);
+    }
+
+    #[test]
+    fn a_stored_setting_without_effect_can_be_deleted_or_kept_but_not_set() {
+        const MODE: &str = "ringmain.rebalance.mode";
+        let present = Entries::from([(MODE.to_owned(), "off".to_owned())]);
+        let replace =
+            |value: &str| RequestedChange::Replace(vec![(MODE.to_owned(), Some(value.to_owned()))]);
+        let change = |name: &str, operation| {
+            RequestedChange::Change(vec![Change {
+                name: name.to_owned(),
+                operation,
+                value: Some("off".to_owned()),
+            }])
+        };
+        let accepted = [
+            change(MODE, 0),
+            replace("repair"),
+            change(MODE, 1),
+            replace("off"),
+            change("message.max.bytes", 0),
+        ]
+        .map(|it| check_level(NodeKind::BrokerOfCluster, &present, &it).is_ok());
+        assert_eq!(accepted, [false, false, true, true, true]);
     }
 
     #[test]

@@ -39,8 +39,12 @@ pub(crate) type Respond = Box<dyn Fn(Caller, Reply)>;
 /// Reads the broker's current `assignment.interval.ms` for a kind of group.
 type DefaultInterval = Rc<dyn Fn(GroupKind) -> u64>;
 
+/// Reads the current `offsets.retention.minutes`, in milliseconds.
+type OffsetsRetention = Rc<dyn Fn() -> i64>;
+
 pub struct Groups {
     assignment_interval_ms: DefaultInterval,
+    offsets_retention_ms: OffsetsRetention,
     respond: Respond,
     metrics: Arc<ShardMetrics>,
     settings: Rc<GroupSettings>,
@@ -62,6 +66,7 @@ impl Groups {
             defaults: Rc::clone(&self.settings),
             image: Arc::clone(image),
             assignment_interval_ms: Rc::clone(&self.assignment_interval_ms),
+            offsets_retention_ms: Rc::clone(&self.offsets_retention_ms),
         })
     }
 }
@@ -71,6 +76,7 @@ struct KnownConfigs {
     defaults: Rc<GroupSettings>,
     image: Arc<MetadataImage>,
     assignment_interval_ms: DefaultInterval,
+    offsets_retention_ms: OffsetsRetention,
 }
 
 impl GroupConfigs for KnownConfigs {
@@ -122,6 +128,10 @@ impl GroupConfigs for KnownConfigs {
         };
         let own = group_overrides::integer(self.image.group_overrides(group), name);
         Duration::from_millis(own.unwrap_or_else(|| (self.assignment_interval_ms)(kind)))
+    }
+
+    fn offsets_retention_ms(&self) -> Option<i64> {
+        Some((self.offsets_retention_ms)())
     }
 }
 
@@ -241,7 +251,9 @@ impl Coordinators<Groups> {
             GroupKind::Streams => manager.config().groups.streams.assignment_interval_ms,
             _ => manager.config().groups.consumer_assignment_interval_ms,
         };
+        let manager = replicas.clone();
         let groups = Groups {
+            offsets_retention_ms: Rc::new(move || manager.config().groups.offsets_retention_ms),
             assignment_interval_ms: Rc::new(assignment_interval_ms),
             respond,
             metrics,

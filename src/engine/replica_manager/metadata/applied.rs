@@ -13,6 +13,8 @@ use ringmain_io::local::Semaphore;
 pub(crate) struct AppliedImage {
     incarnation: Incarnation,
     image: RefCell<MetadataImage>,
+    /// The settings that the node loaded.
+    file: Arc<BrokerConfig>,
     /// This core's own copy, so that requests share no reference count with other cores.
     config: RefCell<Arc<BrokerConfig>>,
     lock: Semaphore,
@@ -22,11 +24,12 @@ pub(crate) struct AppliedImage {
 }
 
 impl AppliedImage {
-    pub fn new(config: BrokerConfig, incarnation: Incarnation) -> Self {
+    pub fn new(file: Arc<BrokerConfig>, incarnation: Incarnation) -> Self {
         Self {
             incarnation,
             image: RefCell::new(MetadataImage::empty("")),
-            config: RefCell::new(Arc::new(config)),
+            config: RefCell::new(Arc::new(BrokerConfig::clone(&file))),
+            file,
             lock: Semaphore::new(1),
             rebuild_count: Cell::new(0),
             is_catching_up: Cell::new(false),
@@ -51,6 +54,10 @@ impl AppliedImage {
     /// The guard must not be held across an await.
     pub fn config(&self) -> Ref<'_, Arc<BrokerConfig>> {
         self.config.borrow()
+    }
+
+    pub(super) fn file(&self) -> &BrokerConfig {
+        &self.file
     }
 
     pub(super) fn set_config(&self, config: BrokerConfig) {

@@ -7,9 +7,9 @@ use ringmain_base::sync::lock;
 
 use crate::replica_manager::ReplicaManager;
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::image::ELECTION_SETTINGS;
+use ringmain_cluster::settings::layers_in_force;
 use ringmain_config::per_core::CoreConfig;
-use ringmain_config::{BrokerConfig, BrokerSettings, Problem};
+use ringmain_config::{BrokerConfig, Problem};
 
 impl ReplicaManager {
     /// Returns this core's effective settings.
@@ -19,11 +19,11 @@ impl ReplicaManager {
 
     /// Applies the broker's dynamic settings. Returns true if they changed.
     pub(crate) fn follow_settings(&self, image: &MetadataImage) -> bool {
-        let present = self.config();
-        if present.settings == broker_settings(image, &present) {
+        let file = self.0.applied.file();
+        if self.config().settings == layers_in_force(image, file) {
             return false;
         }
-        match broker_config(image, &present) {
+        match broker_config(image, file) {
             Ok(config) => {
                 self.0.applied.set_config(config);
                 true
@@ -71,7 +71,7 @@ impl EffectiveConfig {
 
     /// `None` if the settings conflict.
     pub fn at(&self, image: &MetadataImage) -> Option<Arc<BrokerConfig>> {
-        let (settings, last) = (broker_settings(image, &self.file), lock(&self.last).clone());
+        let (settings, last) = (layers_in_force(image, &self.file), lock(&self.last).clone());
         last.filter(|it| it.settings == settings).or_else(|| {
             let config = Arc::new(broker_config(image, &self.file).ok()?);
             *lock(&self.last) = Some(Arc::clone(&config));
@@ -80,7 +80,8 @@ impl EffectiveConfig {
     }
 }
 
-/// Returns the broker's effective settings: the dynamic settings layered over the static ones.
+/// Returns the broker's effective settings: the dynamic settings layered over the static ones. `config` is the
+/// one that the node loaded.
 ///
 /// # Errors
 /// The settings conflict.
@@ -88,36 +89,11 @@ pub fn broker_config(
     image: &MetadataImage,
     config: &BrokerConfig,
 ) -> Result<BrokerConfig, Vec<Problem>> {
-    let settings = broker_settings(image, config);
+    let settings = layers_in_force(image, config);
     let mut config = config.clone();
     config.settings.static_entries = settings.static_entries;
     config.with_dynamic(
         settings.dynamic_default_entries,
         settings.dynamic_broker_entries,
     )
-}
-
-/// Returns the settings layers according to `image`. In a cluster, settings that affect elections have no per-node
-/// value.
-fn broker_settings(image: &MetadataImage, config: &BrokerConfig) -> BrokerSettings {
-    let mut settings = BrokerSettings {
-        static_entries: config.settings.static_entries.clone(),
-        dynamic_default_entries: image.broker_default_overrides().clone(),
-        dynamic_broker_entries: image.broker_overrides(config.node_id).clone(),
-    };
-    if let Some(defaults) = image.election_defaults() {
-        for name in ELECTION_SETTINGS {
-            let in_force = (settings.dynamic_default_entries.get(name)).or(defaults.get(name));
-            if settings.dynamic_broker_entries.get(name) != in_force {
-                settings.dynamic_broker_entries.remove(name);
-            }
-            settings.static_entries.remove(name);
-            settings.static_entries.extend(
-                defaults
-                    .get(name)
-                    .map(|text| (name.to_owned(), text.clone())),
-            );
-        }
-    }
-    settings
 }

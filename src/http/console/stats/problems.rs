@@ -78,6 +78,12 @@ pub(super) fn find(
     for shortfall in &cluster.short_internal_topics {
         finder.push(Problem::short_internal_topic(shortfall, &finder.commands));
     }
+    for setting in &cluster.differing_settings {
+        finder.push(ringmain_status::differing_settings::problem(
+            setting,
+            &finder.commands,
+        ));
+    }
     if let Some(balancing) = &cluster.balancing {
         finder.found.extend(balancing.problems(&finder.commands));
     }
