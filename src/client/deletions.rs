@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::ResponseError::PolicyViolation;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -54,15 +54,28 @@ impl Cluster {
                     "cannot delete records of partition {partition} of `{}`",
                     topic.name
                 );
-                let reason = (*code == PolicyViolation.code())
-                    .then_some("the topic's cleanup.policy must include `delete`");
-                return Err(ClientError::refused(what, *code, reason));
+                return Err(ClientError::refused(what, *code, failure_reason(*code)));
             }
             match before.keys().find(|it| !starts.contains_key(it)) {
                 Some(partition) => Err(ClientError::no_leader(&topic.name, *partition)),
                 None => Ok(()),
             }
         })
+    }
+}
+
+/// What an error code means in a DeleteRecords response, which has no messages.
+fn failure_reason(code: i16) -> Option<&'static str> {
+    match ResponseError::try_from_code(code)? {
+        ResponseError::PolicyViolation => Some("the topic's cleanup.policy must include `delete`"),
+        ResponseError::NotEnoughReplicas => Some(
+            "fewer replicas than min.insync.replicas are in sync, and an absent one could bring the records back; \
+             start it, and try again",
+        ),
+        ResponseError::NotEnoughReplicasAfterAppend | ResponseError::RequestTimedOut => Some(
+            "a replica has not confirmed the deletion, so the records may come back; try again until it succeeds",
+        ),
+        _ => None,
     }
 }
 

@@ -2,6 +2,7 @@
 //! ConsumerProtocolAssignment). It is opaque to the coordinator, unless the coordinator takes over the assignment.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -47,6 +48,13 @@ impl EmbeddedSubscription {
             owned,
             rack,
         })
+    }
+
+    /// Whether both have the same topics, in any order, and the same rack, which client-side assignors use (KIP-881). The
+    /// other fields change whenever a consumer restarts.
+    pub(crate) fn asks_for_same(&self, other: &Self) -> bool {
+        BTreeSet::from_iter(&self.topics) == BTreeSet::from_iter(&other.topics)
+            && self.rack.as_deref().unwrap_or_default() == other.rack.as_deref().unwrap_or_default()
     }
 }
 

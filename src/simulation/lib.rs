@@ -26,6 +26,7 @@ mod control;
 mod coordinator_scenarios;
 mod cut_off_scenarios;
 mod damage;
+mod deletion_scenarios;
 mod disk_scenarios;
 mod disks;
 mod faults;

@@ -37,9 +37,18 @@ impl ConsumerContext for Assignments {
 type GroupConsumer = BaseConsumer<Assignments>;
 
 fn consumer(broker: &Broker, topic: &str, instance: Option<&str>) -> GroupConsumer {
+    subscriber(broker, topic, &[topic], instance)
+}
+
+fn subscriber(
+    broker: &Broker,
+    group: &str,
+    topics: &[&str],
+    instance: Option<&str>,
+) -> GroupConsumer {
     let mut config = clients::config(&broker.bootstrap());
     config
-        .set("group.id", topic)
+        .set("group.id", group)
         .set("session.timeout.ms", "10000")
         .set("heartbeat.interval.ms", "200")
         .set("enable.auto.commit", "false")
@@ -51,7 +60,7 @@ fn consumer(broker: &Broker, topic: &str, instance: Option<&str>) -> GroupConsum
     let consumer: GroupConsumer = config
         .create_with_context(Assignments::default())
         .expect("a consumer");
-    consumer.subscribe(&[topic]).expect("a subscription");
+    consumer.subscribe(topics).expect("a subscription");
     consumer
 }
 
@@ -205,4 +214,28 @@ fn a_static_member_comes_back_to_its_partitions() {
         seen.borrow().len() == 100
     });
     assert_eq!(partitions_of(&again), mine, "after SIGKILL");
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_static_member_that_comes_back_with_one_more_topic_gets_it() {
+    if lacks_own_process("a_static_member_that_comes_back_with_one_more_topic_gets_it") {
+        return;
+    }
+    let broker = Broker::start_without_join_delay();
+    let (first, second) = (unique_topic("first"), unique_topic("second"));
+    create_topic(&mut broker.wire(), &first, PARTITIONS);
+    create_topic(&mut broker.wire(), &second, PARTITIONS);
+    produce(&broker, &second, 100);
+    let seen = Seen::default();
+    let one = consumer(&broker, &first, Some("one"));
+    let two = consumer(&broker, &first, Some("two"));
+    poll_until(&[&one, &two], &seen, "two members share", || {
+        is_shared(&[&one, &two])
+    });
+    drop(two);
+    let again = subscriber(&broker, &first, &[&first, &second], Some("two"));
+    poll_until(&[&one, &again], &seen, "the other topic is read", || {
+        seen.borrow().len() == 100
+    });
 }

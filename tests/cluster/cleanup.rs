@@ -8,7 +8,7 @@ use kafka_protocol::messages::delete_records_request::{
 use crate::harness::disk::copy_over;
 use crate::harness::replicas::latest_values;
 use crate::harness::{Cluster, wait_equal, wait_until};
-use crate::support::batch::{Batch, now_ms};
+use crate::support::batch::{Batch, Record, now_ms};
 use crate::support::calls::{self, EARLIEST};
 
 #[test]
@@ -66,6 +66,107 @@ fn a_log_start_inside_a_batch_survives_failovers() {
     assert_eq!(cluster.run("consume t"), "c\nd\n");
     cluster.revive();
     cluster.stop_and_compare(&["t"]);
+}
+
+#[test]
+#[ignore = "gate"]
+fn deleted_records_stay_deleted_or_the_command_fails() {
+    let mut cluster = Cluster::start(&[]);
+    for (topic, min_in_sync) in [("one", "1"), ("two", "2")] {
+        cluster.create(topic, &[1, 2], &[("min.insync.replicas", min_in_sync)]);
+        cluster.append(topic, &Batch::of(&["a", "b", "c"]));
+    }
+    cluster[2].stop();
+    cluster.wait_state("two", 1, &[1]);
+    cluster.run("topic delete-records one --before 2 --yes");
+
+    // Node 2 is eligible to lead this topic.
+    let line = "topic delete-records two --before end --yes";
+    let assert_refused = |cluster: &Cluster| {
+        let output = cluster.command(line).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success(), "{output:?}");
+        assert!(said.contains("could bring the records back"), "{said}");
+    };
+    assert_refused(&cluster);
+    assert_eq!(cluster.read("two"), ["a", "b", "c"]);
+    // Only the leader has the new log start, as after a request that timed out.
+    cluster.run("topic alter two -c retention.ms=1");
+    wait_equal("the log start", 3, || cluster.offset("two", EARLIEST));
+    assert_refused(&cluster);
+
+    cluster[2].start();
+    cluster.wait_state("two", 1, &[1, 2]);
+    cluster.wait_state("one", 1, &[1, 2]);
+    cluster.run(line);
+    cluster[1].kill();
+    assert_eq!(cluster.read("one"), ["c"]);
+    assert_eq!(cluster.offset("two", EARLIEST), 3);
+}
+
+#[test]
+#[ignore = "gate"]
+fn every_replica_of_a_quiet_topic_drops_old_values_and_tombstones() {
+    let mut cluster = Cluster::start(&[]);
+    let future_ms = now_ms() + 1_800_000;
+    let topics = [
+        ("lag", "compact", "max.compaction.lag.ms", now_ms()),
+        (
+            "future",
+            "compact,delete",
+            "max.compaction.lag.ms",
+            future_ms,
+        ),
+        ("rolled", "compact", "segment.ms", now_ms()),
+    ];
+    let records = [
+        ("kept-key", Some("old-value")),
+        ("deleted-key", Some("old-value")),
+        ("kept-key", Some("new-value")),
+        ("deleted-key", None),
+    ];
+    for (topic, policy, limit, timestamp) in topics {
+        let settings = [
+            ("cleanup.policy", policy),
+            ("delete.retention.ms", "500"),
+            (limit, "2000"),
+        ];
+        cluster.create(topic, &[1, 2, 3], &settings);
+        // One batch, so that no append rolls the segment.
+        let records = records.map(|(key, value)| Record {
+            key: Some(key.into()),
+            value: value.map(Into::into),
+            ..Record::default()
+        });
+        let batch = Batch::with_records(records.into()).timestamp(timestamp);
+        cluster.append(topic, &batch);
+    }
+    cluster.create("expired", &[1, 2, 3], &[("retention.ms", "2000")]);
+    cluster.write("expired", "old-value");
+    cluster[3].kill();
+    cluster[3].start();
+
+    for node in cluster.up() {
+        for (topic, ..) in topics {
+            let what = format!("the files of {topic} on node {}", node.id);
+            wait_equal(&what, (2, [true, false, false]), || {
+                let segments = node.segments(&format!("{topic}-0"));
+                let files = segments.iter().filter_map(|it| std::fs::read(it).ok());
+                let bytes = files.collect::<Vec<_>>().concat();
+                let text = String::from_utf8_lossy(&bytes);
+                let has = ["new-value", "old-value", "deleted-key"].map(|it| text.contains(it));
+                (segments.len(), has)
+            });
+        }
+    }
+    assert_eq!(cluster.offset("future", EARLIEST), 0);
+    wait_equal("the log start", 1, || cluster.offset("expired", EARLIEST));
+    for node in cluster.up() {
+        wait_until("only an empty segment remains", || {
+            let segments = node.segments("expired-0");
+            segments.len() == 1 && segments[0].ends_with("00000000000000000001.log")
+        });
+    }
 }
 
 #[test]

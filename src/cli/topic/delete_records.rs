@@ -74,9 +74,12 @@ pub fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
     let offsets: BTreeMap<_, _> = affected
         .map(|it| (it.partition, it.deleted()))
         .collect_compact();
-    let before: BTreeMap<_, _> = offsets
+    // After a request that failed, only the leader may have the new start. So a partition with nothing left to delete is
+    // sent too, and the command succeeds only when the replicas have confirmed it.
+    let before: BTreeMap<_, _> = rows
         .iter()
-        .map(|(index, it)| (*index, it.end))
+        .map(|it| (it.partition, it.deleted().end))
+        .filter(|(_, start)| *start > 0)
         .collect_compact();
     let counts = count_records(&mut cluster, &topic, &offsets, &Unlimited);
     let (mut result, mut starts) = (Ok(()), BTreeMap::new());
@@ -88,9 +91,10 @@ pub fn run(args: &DeleteRecordsArgs) -> Result<(), Failure> {
                 topic.name
             )
         };
-        args.connect
-            .target(&mut cluster)
-            .confirm(args.yes, question, "nothing was deleted")?;
+        if !offsets.is_empty() {
+            let target = args.connect.target(&mut cluster);
+            target.confirm(args.yes, question, "nothing was deleted")?;
+        }
         result = cluster.delete_records(&topic, &before, args.connect.timeout_ms(), &mut starts);
         for row in rows
             .iter_mut()

@@ -58,7 +58,7 @@ impl ConsumerGroup {
         if former.is_none() && self.members.len() >= context.settings.consumer.members_max {
             return refuse(GroupError::GroupFull, &request.member);
         }
-        if !self.supports(request) {
+        if !self.supports(request, former.as_ref()) {
             return refuse(GroupError::InconsistentProtocol, &request.member);
         }
         if is_new && request.instance.is_none() && request.needs_known_id {
@@ -110,9 +110,10 @@ impl ConsumerGroup {
         })
     }
 
-    /// Whether a member's protocols have one in common with those of the other classic members.
-    fn supports(&self, request: &JoinRequest) -> bool {
-        let known = self.members.get(&request.member);
+    /// Whether a member's protocols have one in common with those of the other classic members. `former` is the id
+    /// under which the group knows the member.
+    fn supports(&self, request: &JoinRequest, former: Option<&Text>) -> bool {
+        let known = former.and_then(|id| self.members.get(id));
         let known = known.and_then(|it| it.metadata.classic.as_ref());
         let is_common = |protocol: &Protocol| {
             let supporters = self

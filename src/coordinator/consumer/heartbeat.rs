@@ -46,8 +46,12 @@ impl ConsumerGroup {
         let sender = self.identify(context.settings, membership, owned)?;
         self.resolve_patterns(context.now, topics, request)?;
         let current = Rc::clone(&sender.known.current);
+        let subscription = match sender.is_restarted() {
+            true => request.applied_to(&Subscription::default()),
+            false => request.applied_to(&sender.known.metadata),
+        };
         let update = Update {
-            subscription: request.applied_to(&sender.known.metadata),
+            subscription,
             sender,
             owned,
         };

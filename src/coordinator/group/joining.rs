@@ -3,6 +3,7 @@
 use super::classic::{ClassicGroup, State};
 use super::members::Member;
 use super::{EventContext, classic};
+use crate::embedded::EmbeddedSubscription;
 use crate::messages::{Caller, JoinRequest, Joined, Membership, Reply};
 use crate::notices::RebalanceReason;
 use crate::{GroupError, Text};
@@ -55,8 +56,11 @@ impl ClassicGroup {
         if self.state == State::Empty {
             return !request.protocol_type.is_empty() && !request.protocols.is_empty();
         }
+        // A static member that returns need not share a protocol with its former self.
+        let instance = (request.instance.as_ref()).filter(|_| request.member.is_empty());
+        let replaced = instance.and_then(|instance| self.members.of_instance(instance));
         self.protocol_type.as_ref() == Some(&request.protocol_type)
-            && self.members.support_any(&request.protocols)
+            && self.members.support_any(&request.protocols, replaced)
     }
 
     fn join_new(&mut self, context: &mut EventContext<'_>, from: Caller, request: &JoinRequest) {
@@ -162,8 +166,8 @@ impl ClassicGroup {
         context.cancel_session_timer(former);
         self.members.remove(former);
         member.replace_id(id.clone());
+        let has_new_subscription = self.changes_subscription(&member, request);
         self.members.insert(member);
-        self.members.update(&id, request);
         let former_leader = self.leader.clone().unwrap_or_default();
         let is_leader = former_leader == *former;
         if is_leader {
@@ -172,8 +176,15 @@ impl ClassicGroup {
         if self.unsynced.remove(former) {
             self.unsynced.insert(id.clone());
         }
+        if self.state == State::Stable && has_new_subscription {
+            // Stores the new id with the former subscription. If the coordinator changes during the rebalance, the member
+            // is then not fenced, and its next join begins the rebalance again.
+            context.store(self.metadata());
+        }
+        self.members.update(&id, request);
         self.renew_session(context, &id);
         if self.state == State::Stable
+            && !has_new_subscription
             && self.members.choose_protocol() == self.protocol
             && self.fits_in_record()
         {
@@ -197,6 +208,25 @@ impl ClassicGroup {
             return;
         }
         self.park_join(context, &id, from);
-        self.rebalance(context, RebalanceReason::StaticMemberReplaced, &id);
+        let reason = match has_new_subscription {
+            true => RebalanceReason::SubscriptionChanged,
+            false => RebalanceReason::StaticMemberReplaced,
+        };
+        self.rebalance(context, reason, &id);
+    }
+
+    /// Whether a consumer's request differs from `member` in its topics or its rack. The metadata of other protocol types
+    /// is opaque, and may change at each restart.
+    fn changes_subscription(&self, member: &Member, request: &JoinRequest) -> bool {
+        let Some(protocol) = self.protocol.as_ref().filter(|_| self.is_of_consumers()) else {
+            return false;
+        };
+        let decode = |metadata: &[u8]| EmbeddedSubscription::decode(metadata).ok();
+        let former = member.said(protocol).and_then(|it| decode(it));
+        let new = request.protocols.iter().find(|it| it.name == *protocol);
+        let new = new.and_then(|it| decode(&it.metadata));
+        former
+            .zip(new)
+            .is_some_and(|(former, new)| !former.asks_for_same(&new))
     }
 }

@@ -332,15 +332,21 @@ impl Members {
         }
     }
 
-    /// Whether all members support at least one of the protocols.
-    pub fn support_any(&self, protocols: &[Protocol]) -> bool {
-        protocols
-            .iter()
-            .any(|protocol| self.all_support(&protocol.name))
+    /// Whether all members other than `except` support at least one of the protocols.
+    pub fn support_any(&self, protocols: &[Protocol], except: Option<&Text>) -> bool {
+        let except = except.and_then(|id| self.get(id));
+        protocols.iter().any(|Protocol { name, .. }| {
+            let is_excused = except.is_some_and(|it| it.said(name).is_none());
+            self.supporters(name) + usize::from(is_excused) == self.len()
+        })
+    }
+
+    fn supporters(&self, protocol: &Text) -> usize {
+        self.support.get(protocol).copied().unwrap_or(0)
     }
 
     fn all_support(&self, protocol: &Text) -> bool {
-        self.support.get(protocol).copied().unwrap_or(0) == self.len()
+        self.supporters(protocol) == self.len()
     }
 
     /// Each member votes for the first of its protocols that all support. The most votes win, and ties go to the first

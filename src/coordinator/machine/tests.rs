@@ -21,6 +21,7 @@ mod consumers;
 mod members;
 mod offsets;
 mod random;
+mod static_members;
 mod stored;
 mod streams;
 mod transactions;

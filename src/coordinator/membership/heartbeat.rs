@@ -35,6 +35,14 @@ pub(crate) struct Sender<'a, P: GroupProtocol> {
     pub known: Member<P>,
 }
 
+impl<P: GroupProtocol> Sender<'_, P> {
+    /// Whether the sender is a static member that returns under a new id. Its request is complete, so a field that it
+    /// omits, such as a pattern, must not be inherited from the former process.
+    pub(crate) fn is_restarted(&self) -> bool {
+        self.former.as_ref().is_some_and(|former| former != self.id)
+    }
+}
+
 impl<P: GroupProtocol> EpochGroup<P> {
     /// Finds the member that sent a heartbeat, and checks its epoch. Changes nothing.
     pub(crate) fn identify<'a>(

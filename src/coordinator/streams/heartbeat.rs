@@ -49,7 +49,10 @@ impl StreamsGroup {
             });
         }
         let sender = self.identify(context.settings, membership, request.owned.as_ref())?;
-        let metadata = request.applied_to(&sender.known.metadata);
+        let metadata = match sender.is_restarted() {
+            true => request.applied_to(&StreamsMember::default()),
+            false => request.applied_to(&sender.known.metadata),
+        };
         self.follow_topics(topics);
         let first_topology = self.check(topics, budget, request, &metadata)?;
 

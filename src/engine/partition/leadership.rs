@@ -1,4 +1,8 @@
 //! What a leader knows of its followers in one leader epoch, and which ISR it wants. Pure; times are monotonic.
+//!
+//! **Invariant:** once a log start is confirmed to a client, every replica that a clean election can choose has saved it.
+//! The leader confirms it only after the ISR, the ELR and the joining followers have, and admits no other follower to the
+//! ISR before it has too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,6 +28,10 @@ pub(super) struct Leadership {
     own: ReplicaId,
     partition_epoch: i32,
     followers: Vec<Follower>,
+    /// The ELR.
+    eligible_leaders: Vec<NodeId>,
+    /// No higher log start has been confirmed to a client, in this epoch or an earlier one.
+    confirmed_log_start: Offset,
     /// The pending ISR change, and when it was last sent.
     proposal: Option<(IsrChange, Duration)>,
     /// The highest transaction marker serial number from each coordinator partition.
@@ -54,6 +62,11 @@ impl Follower {
     fn flushed(&self) -> Offset {
         self.progress
             .map_or(Offset::ZERO, |progress| progress.flushed)
+    }
+
+    fn saved_log_start(&self) -> Offset {
+        self.progress
+            .map_or(Offset::ZERO, |progress| progress.saved_log_start)
     }
 
     fn measure(&mut self, log_end: Offset, now: Duration) {
@@ -87,12 +100,15 @@ impl Follower {
 }
 
 impl Leadership {
-    pub fn new(key: PartitionKey, own: ReplicaId) -> Self {
+    /// An earlier leader may have confirmed any log start up to `log_start`, which is this leader's own.
+    pub fn new(key: PartitionKey, own: ReplicaId, log_start: Offset) -> Self {
         Self {
             key,
             own,
             partition_epoch: -1,
             followers: Vec::new(),
+            eligible_leaders: Vec::new(),
+            confirmed_log_start: log_start,
             proposal: None,
             markers: BTreeMap::new(),
             paused_at: None,
@@ -100,8 +116,15 @@ impl Leadership {
     }
 
     /// Applies a change of the partition's metadata within the same leader epoch.
-    pub fn reassigned(&mut self, replicas: &[NodeId], partition_epoch: i32, now: Duration) {
+    pub fn reassigned(
+        &mut self,
+        replicas: &[NodeId],
+        eligible_leaders: Vec<NodeId>,
+        partition_epoch: i32,
+        now: Duration,
+    ) {
         self.resume(now);
+        self.eligible_leaders = eligible_leaders;
         if partition_epoch > self.partition_epoch {
             self.partition_epoch = partition_epoch;
             self.proposal = None;
@@ -180,11 +203,16 @@ impl Leadership {
         } else {
             state.epoch_start()
         });
+        // In a tiered partition, the local log start and the one that followers are told differ. A follower is sure to
+        // reach only the lower one.
+        let required_start = (self.confirmed_log_start)
+            .min(state.log_start())
+            .min(state.earliest_offset());
         let belongs = |follower: &Follower| {
             let may_join = || {
-                follower
-                    .eligible(self.key, image)
-                    .is_some_and(|progress| progress.flushed >= required)
+                follower.eligible(self.key, image).is_some_and(|progress| {
+                    progress.flushed >= required && progress.saved_log_start >= required_start
+                })
             };
             follower.lag(now) <= lag_max && (is_member(follower) || may_join())
         };
@@ -296,16 +324,24 @@ impl Leadership {
             .map(|it| (it.node, it.flushed()))
     }
 
-    /// Whether every follower in the ISR has saved a log start of at least `start`.
-    pub fn has_saved_log_start(&self, state: &PartitionState, start: Offset) -> bool {
-        self.followers
-            .iter()
-            .filter(|follower| state.assignment().in_sync.contains(&follower.node))
-            .all(|follower| {
-                follower
-                    .progress
-                    .is_some_and(|progress| progress.saved_log_start >= start)
-            })
+    /// Returns whether the log start `start` may be confirmed to a client, because every follower that is electable or
+    /// joining has saved it. If so, other followers must save it too before they join the ISR.
+    pub fn confirm_log_start(&mut self, state: &PartitionState, start: Offset) -> bool {
+        let is_saved = !self.eligible_leader_lacks(start)
+            && (self.followers.iter())
+                .filter(|follower| state.awaits(follower.node))
+                .all(|follower| follower.saved_log_start() >= start);
+        if is_saved {
+            self.confirmed_log_start = self.confirmed_log_start.max(start);
+        }
+        is_saved
+    }
+
+    /// Whether a replica in the ELR is not known to have saved a log start of at least `start`.
+    pub fn eligible_leader_lacks(&self, start: Offset) -> bool {
+        self.followers.iter().any(|follower| {
+            self.eligible_leaders.contains(&follower.node) && follower.saved_log_start() < start
+        })
     }
 
     /// Returns false for a transaction marker that is a duplicate, or that a later marker has overtaken.

@@ -485,16 +485,17 @@ impl<D: Disk> Partition<D> {
         Ok(start)
     }
 
-    /// Checks that clients may delete records. They may not in a compact-only topic, which keeps the newest record of
-    /// each key forever.
+    /// Checks that a client may delete the records below `before`. It may not in a compact-only topic, which keeps the
+    /// newest record of each key forever.
     ///
     /// # Errors
-    /// The topic's cleanup policy lacks `delete`.
-    pub fn check_deletable(&self) -> Result<(), PartitionError> {
-        match self.config.borrow().cleanup_policy.delete {
-            true => Ok(()),
-            false => Err(PartitionError::OnlyCompacted),
+    /// The topic's cleanup policy lacks `delete`, the offset is out of range, or an election could undo the deletion.
+    pub fn check_deletable(&self, before: Option<Offset>) -> Result<(), PartitionError> {
+        if !self.config.borrow().cleanup_policy.delete {
+            return Err(PartitionError::OnlyCompacted);
         }
+        let start = self.state.borrow().check_log_start(before)?;
+        self.check_eligible_leaders(start.max(self.earliest_offset()))
     }
 
     /// Advances the log start past the records that retention has expired, and returns what was deleted. The caller

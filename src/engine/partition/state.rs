@@ -364,9 +364,14 @@ impl PartitionState {
         }
         self.followers
             .iter()
-            .filter(|one| in_sync.contains(&one.node) || self.joining.contains(&one.node))
+            .filter(|one| self.awaits(one.node))
             .map(|one| one.flushed)
             .fold(self.durable, Offset::min)
+    }
+
+    /// Whether a leader waits for this follower, because it is in the ISR or about to join it.
+    pub(crate) fn awaits(&self, node: NodeId) -> bool {
+        self.assignment.in_sync.contains(&node) || self.joining.contains(&node)
     }
 
     fn track_followers(&mut self) {

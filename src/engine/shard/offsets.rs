@@ -207,7 +207,7 @@ async fn delete_records(
         deletions.push(executor::spawn_local(async move {
             let partition = shard.replicas().get(key)?;
             partition.check_writable()?;
-            partition.check_deletable()?;
+            partition.check_deletable(before)?;
             let (from, tiering) = (partition.earliest_offset(), shard.tiering().map(Rc::as_ref));
             let start = partition.delete_records_with(tiering, before).await?;
             events::log_delete_records(shard.replicas(), key, from, start);

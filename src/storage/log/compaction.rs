@@ -25,6 +25,7 @@
 //! its work would cost throughput, and buffering its reads gains nothing.
 
 mod filter;
+mod schedule;
 
 use std::collections::HashSet;
 use std::future::Future;
@@ -57,6 +58,7 @@ use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 use ringmain_io::local::{Begun, begin};
 use ringmain_io::scheduler::{Account, IoClass};
 use ringmain_protocol::compaction::{Markers, Remains};
+pub(super) use schedule::Tombstones;
 
 /// The size of one write.
 const WRITE_BYTES: usize = 256 << 10;
@@ -105,8 +107,17 @@ struct Candidate<F: DiskFile> {
     end: Offset,
 }
 
+/// The contents of a file that replaces a group of segments.
+struct Rewritten {
+    size_bytes: u64,
+    index: SegmentIndex,
+    tombstones: Tombstones,
+}
+
 impl<D: Disk, S: DerivedState> Log<D, S> {
-    /// Compacts the log if the rules require it. Returns `None` if they do not, or if a compaction is already running.
+    /// Rolls the active segment and compacts the log, each if the rules require it. Returns `None` if no compaction is due,
+    /// or if one is already running.
+    ///
     /// All transactions with records below `stable_end` must have ended. Batches that end at one of `kept_ends` keep
     /// their headers, which hold the producers' last sequence numbers. Tombstones and transaction markers expire only
     /// below `removable_below`.
@@ -150,19 +161,26 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         now: TimestampMs,
     ) -> io::Result<Option<Compacted>> {
         let inner = &self.inner;
+        self.roll_if_old(rules, now).await?;
         let candidates = self.compactable(rules, stable_end, now).await?;
         let mark = inner.state.borrow().compaction;
         let split_at = |dirty_from: Offset| {
             candidates.split_at(candidates.partition_point(|it| it.end <= dirty_from))
         };
         let (clean, dirty) = split_at(mark.dirty_from.max(self.log_start_offset()));
-        if !self.is_due(rules, clean, dirty, now).await? {
-            return Ok(None);
+        let is_due = self.is_due(rules, clean, dirty, now).await?;
+        if !is_due {
+            let tombstones = self.removable_tombstones(&candidates, removable_below);
+            if !tombstones.await?.are_due(rules.delete_retention_ms, now) {
+                return Ok(None);
+            }
         }
         // A crash may bring back records below the log start, which the compaction checkpoint would then report as
         // clean.
         let dirty_from = mark.dirty_from.max(self.lowest_recoverable_start());
-        let (_, dirty) = split_at(dirty_from);
+        // A pass for expired tombstones leaves the dirty records alone. Their tombstones would cause another such pass,
+        // and so on, whatever `min.cleanable.dirty.ratio` says.
+        let dirty = if is_due { split_at(dirty_from).1 } else { &[] };
         let keys = self.note_keys(dirty, dirty_from, rules.keys_max).await?;
         let rewritten = candidates.partition_point(|candidate| candidate.segment.base < keys.end);
         let rewritten = &candidates[..rewritten];
@@ -219,46 +237,16 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
             for nth in 0..candidates.len() {
                 let cutoff = TimestampMs(now.0.saturating_sub(rules.min_lag_ms - 1));
                 let segment = &candidates[nth].segment;
-                if !self.inner.is_older(segment, cutoff).await? {
+                // The last append counts too, or a future timestamp would hold up all later segments.
+                if !self.inner.is_older(segment, cutoff).await?
+                    && self.inner.last_append(segment).await? >= cutoff
+                {
                     candidates.truncate(nth);
                     break;
                 }
             }
         }
         Ok(candidates)
-    }
-
-    async fn is_due(
-        &self,
-        rules: &CompactionRules,
-        clean: &[Candidate<D::File>],
-        dirty: &[Candidate<D::File>],
-        now: TimestampMs,
-    ) -> io::Result<bool> {
-        let bytes = |candidates: &[Candidate<D::File>]| -> u64 {
-            let sizes = candidates.iter().map(|one| one.segment.size_bytes.get());
-            sizes.sum()
-        };
-        let (clean_bytes, dirty_bytes) = (bytes(clean), bytes(dirty));
-        let Some(first) = dirty.first().filter(|_| dirty_bytes > 0) else {
-            return Ok(false);
-        };
-        if dirty_bytes as f64 > rules.min_dirty_ratio * (clean_bytes + dirty_bytes) as f64 {
-            return Ok(true);
-        }
-        if rules.max_lag_ms == i64::MAX {
-            return Ok(false);
-        }
-        let open = self.inner.open_for_reading(&first.segment).await;
-        let open = open.map_err(io::Error::other)?;
-        let size_bytes = first.segment.size_bytes.get();
-        let mut scanner = open.look(size_bytes);
-        Ok(match scanner.header_at(0).await? {
-            Found::Batch(oldest) => {
-                now.0.saturating_sub(oldest.max_timestamp().0) > rules.max_lag_ms
-            }
-            _ => false,
-        })
     }
 
     async fn note_keys(
@@ -457,8 +445,13 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         self.derived.borrow_mut().forget_aborted(&obsolete_markers);
         disk.rename(&path, &self.dir.join(replacement.name(COMPLETE)))
             .await?;
+        let output = Rewritten {
+            size_bytes: written_bytes,
+            index,
+            tombstones: std::mem::take(&mut rewriting.tombstones),
+        };
         let replaced = self
-            .replace(group, replacement, written_bytes, index, dropped_below)
+            .replace(group, replacement, output, dropped_below)
             .await;
         if let Err(error) = &replaced {
             // The files are a mix of old and new. The next startup repairs them.
@@ -524,8 +517,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         &self,
         group: &[Candidate<D::File>],
         replacement: Replacement,
-        size_bytes: u64,
-        index: SegmentIndex,
+        output: Rewritten,
         dropped_below: Option<Offset>,
     ) -> io::Result<()> {
         let (Some(first), Some(last)) = (group.first(), group.last()) else {
@@ -553,10 +545,11 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         replacement
             .put_in_place(&self.core.disk, &self.dir, &bases)
             .await?;
-        let segment = Segment::rolled(replacement.base, first.segment.created, size_bytes);
+        let segment = Segment::rolled(replacement.base, first.segment.created, output.size_bytes);
+        segment.tombstones.set(Some(output.tombstones));
         segment.last_append.set(last_append);
         self.save_last_append(&segment).await;
-        segment.change_index(&self.core, |it| *it = PagedIndex::new(index));
+        segment.change_index(&self.core, |it| *it = PagedIndex::new(output.index));
         if let Err(error) = self.finish_index(&segment, replacement.end).await {
             ringmain_base::log::warn!(dir = %self.dir.display(), base = %segment.base, %error, "the indexes of a compacted segment could not be saved");
         }

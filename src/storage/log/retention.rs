@@ -245,7 +245,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     }
 }
 
-fn is_damage(error: &io::Error) -> bool {
+pub(super) fn is_damage(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|it| it.downcast_ref());
     matches!(cause, Some(ReadError::Corrupt { .. }))
 }

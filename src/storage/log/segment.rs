@@ -8,6 +8,7 @@ use std::rc::Rc;
 use futures_lite::future::yield_now;
 
 use super::CoreStorage;
+use super::compaction::Tombstones;
 use super::damage::Damage;
 use super::keys::NotedKeys;
 use super::locate::Bookmarks;
@@ -48,6 +49,8 @@ pub struct Segment<F: DiskFile> {
     pub last_append: Cell<Option<TimestampMs>>,
     /// Whether a batch has records but no timestamp; `None` until the file is scanned for it.
     pub has_untimed: Cell<Option<bool>>,
+    /// The tombstones that compaction has retained here; `None` until the file is rewritten or scanned for them.
+    pub(super) tombstones: Cell<Option<Tombstones>>,
     /// Bytes of batches, pending ones included.
     pub size_bytes: Cell<u64>,
     /// Bytes of batches that are completely in the file or the backlog.
@@ -101,6 +104,7 @@ pub struct SegmentParts {
     first_append: Option<TimestampMs>,
     last_append: Option<TimestampMs>,
     has_untimed: Option<bool>,
+    tombstones: Option<Tombstones>,
     size_bytes: u64,
     allocated_bytes: u64,
     exists: bool,
@@ -124,6 +128,7 @@ impl<F: DiskFile> Segment<F> {
             first_append: self.first_append.get(),
             last_append: self.last_append.get(),
             has_untimed: self.has_untimed.get(),
+            tombstones: self.tombstones.get(),
             size_bytes: self.size_bytes.get(),
             allocated_bytes: self.allocated_bytes.get(),
             exists: self.exists.get(),
@@ -146,6 +151,7 @@ impl<F: DiskFile> Segment<F> {
         segment.first_append.set(parts.first_append);
         segment.last_append.set(parts.last_append);
         segment.has_untimed.set(parts.has_untimed);
+        segment.tombstones.set(parts.tombstones);
         segment.index_saved_bytes.set(parts.index_saved_bytes);
         segment.greatest_timestamp.set(parts.greatest_timestamp);
         *segment.index.borrow_mut() = parts.index;
@@ -164,6 +170,7 @@ impl<F: DiskFile> Segment<F> {
             first_append: Cell::new(None),
             last_append: Cell::new(None),
             has_untimed: Cell::new(Some(false)),
+            tombstones: Cell::new(None),
             size_bytes: Cell::new(0),
             written_bytes: Cell::new(0),
             staged_bytes: Cell::new(0),

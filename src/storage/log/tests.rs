@@ -9,6 +9,7 @@ mod indexes;
 mod limits;
 mod missing;
 mod node;
+mod quiet;
 mod real;
 mod recovery;
 mod running;

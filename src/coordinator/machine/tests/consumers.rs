@@ -5,6 +5,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::offsets::to_commit;
+use super::static_members::{FIRST, Said};
 use super::*;
 use crate::consumer::{ConsumerRecord, Partitions};
 use crate::embedded::{NamedPartitions, decode_assignment, encode_assignment};
@@ -402,6 +403,58 @@ fn a_static_member_comes_back_to_its_partitions() {
         (3, None),
         "nothing changed for others"
     );
+}
+
+#[test]
+fn a_static_member_comes_back_with_only_its_new_subscription() {
+    let mut scene = scene(&[("t", 1), ("u", 1), ("v", 1)]);
+    let by_pattern = ConsumerHeartbeat {
+        topics: None,
+        pattern: Some("v.*".into()),
+        ..joining_one("c", &[])
+    };
+    let runs = [
+        (joining_one("a", &["t"]), &["t"][..]),
+        (joining_one("b", &["t", "u"]), &["t", "u"]),
+        (by_pattern, &["v"]),
+        (joining_one("d", &["u"]), &["u"]),
+    ];
+    for (request, topics) in runs {
+        let id = request.membership.member.clone();
+        let (_, assigned) = scene.told(with_instance(request, "one"));
+        let expected = topics.iter().map(|topic| (id_of(topic), 0)).collect();
+        assert_eq!(assigned, Some(expected), "{id}");
+        scene.told(with_instance(beat(&id, AWAY), "one"));
+    }
+}
+
+#[test]
+fn a_classic_static_member_of_a_mixed_group_comes_back_with_another_topic_and_assignor() {
+    let mut scene = scene(&[("t", 1), ("u", 1), ("v", 1)]);
+    scene.told(joining_one("newer", &["t"]));
+    let mut run = |said: Said, new_id| {
+        let Reply::Join(Ok(joined)) = scene.answer(Request::Join(said.join("one", new_id))) else {
+            panic!("{said:?} is refused");
+        };
+        let Reply::Sync(Ok(assigned)) = scene.answer(Request::Sync(SyncRequest {
+            membership: membership(joined.generation, &joined.member),
+            protocol_type: None,
+            protocol: None,
+            assignments: Vec::new(),
+        })) else {
+            panic!("{said:?} gets no assignment");
+        };
+        let topics = crate::embedded::assigned_topics(&assigned.assignment);
+        (joined.generation, topics.count())
+    };
+    let first = FIRST.with_topics(&["u"]);
+    assert_eq!(run(first, 1), (3, 1));
+    assert_eq!(run(Said { run: 2, ..first }, 2), (3, 1));
+    let changed = Said {
+        assignor: "sticky",
+        ..first.with_topics(&["u", "v"])
+    };
+    assert_eq!(run(changed, 3), (4, 2));
 }
 
 #[test]

@@ -128,6 +128,29 @@ fn send(scene: &mut Scene, request: Heartbeat) -> Result<HeartbeatResponse, Grou
     }
 }
 
+#[test]
+fn a_static_member_that_returns_causes_a_rebalance_only_with_other_settings() {
+    let mut scene = scene(2);
+    let mut run = |id: &str, rack: Option<&str>| {
+        let request = |epoch| {
+            let mut request = Thread {
+                epoch,
+                ..Thread::named(id)
+            }
+            .request();
+            request.membership.instance = Some("one".into());
+            request.rack = rack.map(Text::from);
+            request
+        };
+        let epoch = send(&mut scene, request(0)).unwrap().epoch;
+        send(&mut scene, request(-2)).unwrap();
+        epoch
+    };
+    let first = run("a1", Some("east"));
+    assert_eq!(run("a2", Some("east")), first);
+    assert_eq!(run("a3", None), first + 1);
+}
+
 fn settle(scene: &mut Scene, threads: &mut [Thread]) {
     for _ in 0..5 {
         scene.now.0 += 100;

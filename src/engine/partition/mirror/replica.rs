@@ -190,7 +190,7 @@ impl<D: Disk> Partition<D> {
         Ok(self.abort(&open[..1], GAP_COORDINATOR_EPOCH, now)?)
     }
 
-    /// Whether no crash and no election from the ISR brings back a record below `end`.
+    /// Whether no crash and no clean election brings back a record below `end`.
     fn is_deleted_durably(&self, end: Offset) -> bool {
         let followers = self.commit_wait(CommitTarget::LogStart(end), None);
         let is_saved = self.unsaved_log_start().is_none()

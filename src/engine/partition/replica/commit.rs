@@ -30,7 +30,7 @@ pub enum CommitTarget {
     /// Like `Records`, but also fsynced even if `flush.messages` relaxes flushing. Followers fsync transaction markers
     /// and internal topics.
     SyncedRecords(Offset),
-    /// The followers in the ISR have saved this log start.
+    /// Every follower that a clean election can choose has saved this log start.
     LogStart(Offset),
 }
 
@@ -93,7 +93,11 @@ impl<D: Disk> Partition<D> {
             self.while_leading(wait.leader_epoch, self.log.flush_through(end))
                 .await?;
         }
-        if self.is_sole_replica() && self.check_leadership(wait.leader_epoch).is_ok() {
+        // A sole replica's log start is confirmed too, because a reassignment may add followers in this epoch.
+        if self.is_sole_replica()
+            && !matches!(wait.target, CommitTarget::LogStart(_))
+            && self.check_leadership(wait.leader_epoch).is_ok()
+        {
             return Ok(());
         }
         self.replication
@@ -155,8 +159,8 @@ impl<D: Disk> Partition<D> {
         if self.replication.has_moved.get() {
             return Some(Err(CommitError::Moved));
         }
-        let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
-        let leadership = match &replication.role {
+        let (mut replication, state) = (self.replication.state.borrow_mut(), self.state.borrow());
+        let leadership = match &mut replication.role {
             Role::Leader(leadership) if state.check_leader_epoch(wait.leader_epoch).is_ok() => {
                 leadership
             }
@@ -166,7 +170,13 @@ impl<D: Disk> Partition<D> {
             CommitTarget::Records(end) | CommitTarget::SyncedRecords(end) => {
                 state.high_watermark() >= end
             }
-            CommitTarget::LogStart(start) => leadership.has_saved_log_start(&state, start),
+            // Another node has led since the deletion, and this replica has copied its log again.
+            CommitTarget::LogStart(start)
+                if state.log_start().max(state.earliest_offset()) < start =>
+            {
+                return Some(Err(PartitionError::NotLeader.into()));
+            }
+            CommitTarget::LogStart(start) => leadership.confirm_log_start(&state, start),
         };
         if is_reached {
             return Some(Ok(()));
@@ -179,7 +189,26 @@ impl<D: Disk> Partition<D> {
         if replication.flush.ticked_at() >= wait.deadline? {
             return Some(Err(CommitError::TimedOut));
         }
-        let needs_isr = !matches!(wait.target, CommitTarget::LogStart(_));
-        (needs_isr && self.check_in_sync().is_err()).then_some(Err(CommitError::IsrTooSmall))
+        drop((replication, state));
+        let enough_replicas = match wait.target {
+            CommitTarget::Records(_) | CommitTarget::SyncedRecords(_) => self.check_in_sync(),
+            CommitTarget::LogStart(start) => self.check_eligible_leaders(start),
+        };
+        enough_replicas.err().map(|_| Err(CommitError::IsrTooSmall))
+    }
+
+    /// Fails if a replica in the ELR lacks the log start `start`. That replica is probably down, and its election would
+    /// bring the deleted records back.
+    pub(super) fn check_eligible_leaders(&self, start: Offset) -> Result<(), PartitionError> {
+        let (replication, state) = (self.replication.state.borrow(), self.state.borrow());
+        match &replication.role {
+            Role::Leader(leadership) if leadership.eligible_leader_lacks(start) => {
+                Err(PartitionError::NotEnoughReplicas {
+                    in_sync: state.assignment().in_sync.len(),
+                    required: state.min_in_sync(),
+                })
+            }
+            _ => Ok(()),
+        }
     }
 }

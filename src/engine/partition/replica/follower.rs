@@ -69,6 +69,11 @@ impl Following {
             && self.leader_log_start <= log_start
     }
 
+    /// Whether the leader has deleted the record at `offset`, which this follower may still have until its next tick.
+    pub fn is_deleted_on_leader(&self, offset: Offset) -> bool {
+        offset < self.leader_log_start
+    }
+
     pub fn removable_below(&self) -> Offset {
         self.watermarks
             .map_or(Offset::ZERO, |it| it.removable_below)

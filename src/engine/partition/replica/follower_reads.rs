@@ -61,6 +61,13 @@ impl<D: Disk> Partition<D> {
             return Err(PartitionError::OffsetNotAvailable { current });
         }
         let range = self.state.borrow().local_range(offset, isolation)?;
+        // DeleteRecords has not waited for a follower that is unaware of its removal from the ISR.
+        if let Role::Follower(following) = &self.replication.state.borrow().role
+            && following.is_deleted_on_leader(offset)
+            && !is_debugging
+        {
+            return Err(PartitionError::NotLeader);
+        }
         let recheck = || {
             self.check_serving(current, is_debugging)?;
             // A log reset also drops the aborted transactions.

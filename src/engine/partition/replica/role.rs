@@ -195,6 +195,7 @@ impl<D: Disk> Partition<D> {
                             node,
                             broker_epoch: registration.epoch,
                         },
+                        self.log_start(),
                     )))
                 }
                 Some(_) => Role::Follower(Box::new(Following::new(
@@ -214,7 +215,8 @@ impl<D: Disk> Partition<D> {
         state.set_min_in_sync(image.min_in_sync(key));
         let mut moved = state.reassigned(assignment);
         if let Role::Leader(leadership) = &mut replication.role {
-            leadership.reassigned(&partition.replicas, partition.partition_epoch, now);
+            let (replicas, eligible) = (&partition.replicas, image.eligible_leaders(key));
+            leadership.reassigned(replicas, eligible, partition.partition_epoch, now);
             let joining = leadership.joining(&state, image, now);
             moved = state.set_joining(joining).or(moved);
         }

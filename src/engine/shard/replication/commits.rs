@@ -55,7 +55,7 @@ impl Peers {
         }
     }
 
-    /// Resolves when the followers in the ISR have saved the log start that DeleteRecords has set on the leader.
+    /// Resolves when all electable followers have saved the log start that DeleteRecords has set on the leader.
     pub(crate) async fn wait_for_log_start(
         self: &Rc<Self>,
         key: PartitionKey,

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 
+use super::Tombstones;
 use crate::derived::DerivedState;
 use crate::log::LogInner;
 use crate::log::keys::{Keys, is_aborted, keys_of, noted_at_a_time};
@@ -49,6 +50,8 @@ pub(super) struct Rewriting<'a> {
     removable_below: Offset,
     /// The offset after the last tombstone or transaction marker that has expired.
     pub dropped_below: Offset,
+    /// This group's tombstones that a later pass can remove.
+    pub tombstones: Tombstones,
 }
 
 impl<'a> Rewriting<'a> {
@@ -68,6 +71,7 @@ impl<'a> Rewriting<'a> {
             keeps_tombstones: false,
             removable_below,
             dropped_below: Offset::ZERO,
+            tombstones: Tombstones::default(),
         }
     }
 
@@ -110,24 +114,28 @@ impl<'a> Rewriting<'a> {
             (!self.keeps_tombstones && (is_removable || !is_expired)).then_some(self.markers);
         let drops_tombstones = is_expired && markers.is_some();
         let remains = log.core.with_contents(batch, move |batch, contents| {
-            let mut has_dropped = false;
+            let mut has_tombstones = false;
             let remains = compact_contents(batch, contents, markers, is_needed, |records| {
                 let wanted = match is_aborted {
                     true => vec![false; records.len()],
                     false => keys.are_newest(records),
                 };
-                has_dropped |= drops_tombstones
-                    && records
-                        .iter()
-                        .zip(&wanted)
-                        .any(|(record, is_wanted)| *is_wanted && record.value.is_none());
+                has_tombstones |= records
+                    .iter()
+                    .zip(&wanted)
+                    .any(|(record, is_wanted)| *is_wanted && record.value.is_none());
                 wanted
             })?;
-            Ok((remains, has_dropped))
+            Ok((remains, has_tombstones))
         });
-        let remains = remains.await.map(|(remains, has_dropped)| {
-            if has_dropped {
+        let remains = remains.await.map(|(remains, has_tombstones)| {
+            if has_tombstones && drops_tombstones {
                 self.dropped_below = last_offset.next();
+            } else if has_tombstones && !self.keeps_tombstones {
+                self.tombstones.note(match &remains {
+                    Remains::Some(rewritten) => &rewritten[..],
+                    Remains::All | Remains::Nothing => batch,
+                });
             }
             remains
         });
