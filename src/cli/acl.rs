@@ -8,8 +8,9 @@ use ringmain_base::text::counted;
 use ringmain_client::{Client, ClientError, Cluster};
 use ringmain_command::output::{print_json, print_lines, print_result};
 use ringmain_command::{Column, ConnectArgs, Failure, Listing};
-use ringmain_security::acl::Acl;
+use ringmain_security::acl::lockout::Lockout;
 use ringmain_security::acl::validation::parse_principal;
+use ringmain_security::acl::{Acl, ResourceType};
 use selection::Selection;
 
 mod selection;
@@ -45,8 +46,10 @@ Examples:
   ringmain acl add --allow User:alice --producer --topic orders --transactional-id checkout
   ringmain acl add --allow User:bob --consumer --topic shop. --group shop. --prefix
   ringmain acl add --allow User:monitor --operation describe,describe-configs --cluster --topic '*'
-  ringmain acl add --deny 'User:*' --host 192.0.2.7 --operation all --topic payments")]
-    Add(CommonArgs),
+  ringmain acl add --deny 'User:*' --host 192.0.2.7 --operation all --topic payments
+
+It asks first if the ACLs would take away your own permission Alter on the cluster.")]
+    Add(AddArgs),
     Remove(RemoveArgs),
 }
 
@@ -61,6 +64,15 @@ struct CommonArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     controllers: ControllerArgs,
+}
+
+#[derive(Debug, Args)]
+struct AddArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// Do not ask for confirmation, even if the ACLs lock you out
+    #[arg(long, short = 'y')]
+    yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -81,7 +93,7 @@ Examples:
   ringmain acl remove --topic shop. --prefix --yes
 
 It takes at least a principal or a resource. Names match exactly: --topic orders leaves the ACLs
-of '*' and of prefixes.")]
+of '*' and of prefixes. Without a terminal, a removal that can lock you out needs --yes.")]
 struct RemoveArgs {
     #[command(flatten)]
     filter: FilterArgs,
@@ -107,9 +119,18 @@ fn list(args: &FilterArgs) -> Result<(), Failure> {
     print_result(args.common.json, &acls, || table(&acls))
 }
 
-fn add(args: &CommonArgs) -> Result<(), Failure> {
+fn add(AddArgs { common: args, yes }: &AddArgs) -> Result<(), Failure> {
     let acls = Vec::from_iter(args.selection.to_add().map_err(Failure::usage)?);
     let mut cluster = args.controllers.connect(&args.connect)?;
+    let lockouts = lockouts(&mut cluster, *yes, &acls, true)?;
+    if !lockouts.is_empty() {
+        let question = || {
+            eprintln!("{}", table(&acls));
+            format!("Add {}?", counted(acls.len() as u64, "ACL"))
+        };
+        let target = args.connect.target(&mut cluster);
+        target.confirm_lockouts(*yes, &lockouts, question, "nothing was added")?;
+    }
     let (added, outcome) = cluster.change_acls(&acls, "cannot add ACLs", Client::create_acls);
     cluster.await_acls(&added, true);
     report(args, "added", &added, outcome)
@@ -136,13 +157,25 @@ fn remove(args: &RemoveArgs) -> Result<(), Failure> {
         eprintln!("{}", table(&acls));
         format!("Remove {}?", counted(acls.len() as u64, "ACL"))
     };
-    common
-        .connect
-        .target(&mut cluster)
-        .confirm(args.yes, question, "nothing was removed")?;
+    let lockouts = lockouts(&mut cluster, args.yes, &acls, false)?;
+    let target = common.connect.target(&mut cluster);
+    target.confirm_lockouts(args.yes, &lockouts, question, "nothing was removed")?;
     let (removed, outcome) = cluster.change_acls(&acls, "cannot remove ACLs", Client::delete_acls);
     cluster.await_acls(&removed, false);
     report(common, "removed", &removed, outcome)
+}
+
+/// Sends no request if the user has consented, or if no ACL concerns the cluster resource.
+fn lockouts(
+    cluster: &mut Cluster,
+    yes: bool,
+    acls: &[Acl],
+    should_exist: bool,
+) -> Result<Vec<Lockout>, Failure> {
+    if yes || acls.iter().all(|it| it.resource != ResourceType::Cluster) {
+        return Ok(Vec::new());
+    }
+    Ok(cluster.administrator()?.changing_acls(acls, should_exist))
 }
 
 /// Returns the matching ACLs, sorted.

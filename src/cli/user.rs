@@ -11,6 +11,7 @@ use ringmain_command::output::{print_json, print_line, print_lines};
 use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_security::acl::validation::check_edges;
 use ringmain_security::sasl::credential::{ITERATIONS, ScramMechanism};
+use ringmain_security::sasl::{Mechanism, SaslClient};
 
 pub(crate) mod password;
 
@@ -54,8 +55,8 @@ Examples:
   ringmain user update app --password-file app.txt --iterations 8192
 
 The password changes for all of the user's mechanisms. Open connections stay logged in until they
-have to re-authenticate.")]
-    Update(SetArgs),
+have to re-authenticate. To change your own password without a terminal, give --yes.")]
+    Update(UpdateArgs),
     Delete(DeleteArgs),
 }
 
@@ -85,6 +86,15 @@ struct SetArgs {
     common: CommonArgs,
 }
 
+#[derive(Debug, Args)]
+struct UpdateArgs {
+    #[command(flatten)]
+    set: SetArgs,
+    /// Do not ask for confirmation, even for your own user
+    #[arg(long, short = 'y')]
+    yes: bool,
+}
+
 /// Delete a user, or one of its mechanisms.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -92,7 +102,8 @@ Examples:
   ringmain user delete alice
   ringmain user delete app --mechanism SCRAM-SHA-256 --yes
 
-The user's ACLs and quotas stay. Open connections stay logged in until they have to re-authenticate.")]
+The user's ACLs and quotas stay. Open connections stay logged in until they have to re-authenticate.
+Without a terminal, a deletion that can lock you out needs --yes.")]
 struct DeleteArgs {
     /// The user's name, without `User:`
     #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -184,11 +195,20 @@ fn create(args: &SetArgs) -> Result<(), Failure> {
     report(&args.common, "created", name, &credentials)
 }
 
-fn update(args: &SetArgs) -> Result<(), Failure> {
+fn update(UpdateArgs { set: args, yes }: &UpdateArgs) -> Result<(), Failure> {
     let name = &args.name;
     let mut cluster = args.common.connect.connect()?;
     let stored = require(&mut cluster, name)?;
-    args.common.connect.target(&mut cluster).announce();
+    let lockouts = match yes {
+        true => Vec::new(),
+        false => cluster.administrator()?.changing_password(name),
+    };
+    args.common.connect.target(&mut cluster).confirm_lockouts(
+        lockouts.is_empty(),
+        &lockouts,
+        || format!("Change the password of user `{name}`?"),
+        "nothing was changed",
+    )?;
     let credentials = set_password(&mut cluster, args, &stored)?;
     report(&args.common, "updated", name, &credentials)
 }
@@ -222,10 +242,20 @@ fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         )));
     }
     let question = || format!("Delete user `{name}` for {}?", names(&to_delete));
-    args.common
-        .connect
-        .target(&mut cluster)
-        .confirm(args.yes, question, "nothing was deleted")?;
+    // The credential with which this command has logged in is known to work.
+    let keeps_login = to_delete.len() < count
+        && matches!(
+            cluster.connector().sasl().map(SaslClient::mechanism),
+            Some(Mechanism::Scram(used)) if !to_delete.contains_key(&used)
+        );
+    let mut lockouts = Vec::new();
+    if !args.yes && !keeps_login {
+        let users = cluster.with_retries(|it| it.home().users(None))?;
+        let users = Vec::from_iter(users.keys().map(String::as_str));
+        lockouts = cluster.administrator()?.deleting_user(name, &users);
+    }
+    let target = args.common.connect.target(&mut cluster);
+    target.confirm_lockouts(args.yes, &lockouts, question, "nothing was deleted")?;
     let mut done = Credentials::new();
     for (&mechanism, &iterations) in &to_delete {
         cluster

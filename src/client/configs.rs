@@ -13,6 +13,7 @@ use super::connection::Client;
 use super::error::ClientError;
 use super::responses::{skip_throttle_time, text};
 use ringmain_base::compact::SortCompact;
+use ringmain_config::secrets::{HIDDEN, logged_value};
 use ringmain_protocol::wire::WireError;
 
 /// A config resource.
@@ -200,6 +201,14 @@ impl Client {
     ) -> Result<(), ClientError> {
         const SET: i8 = 0;
         const DELETE: i8 = 1;
+        for change in changes {
+            if let (Resource::Broker(_) | Resource::BrokerDefault, ConfigChange::Set(name, value)) =
+                (owner, change)
+                && logged_value(name, value) == HIDDEN
+            {
+                self.require_private("the value of a sensitive setting")?;
+            }
+        }
         let version = self.version(ApiKey::IncrementalAlterConfigs, 0, 1)?;
         let configs = changes.iter().map(|change| match change {
             ConfigChange::Set(name, value) => AlterableConfig::default()

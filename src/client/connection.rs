@@ -144,6 +144,10 @@ impl Client {
         &self.address
     }
 
+    pub(super) fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
     /// Whether the broker supports any version of an API.
     pub fn offers(&self, api: ApiKey) -> bool {
         self.versions.contains_key(&(api as i16))

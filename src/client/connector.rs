@@ -7,6 +7,7 @@ use std::{fmt, io};
 
 use super::connection::{Client, ConnectOptions, host_of};
 use super::error::ClientError;
+use super::plaintext;
 use super::stream::Stream;
 use ringmain_config::client::ClientProperties;
 use ringmain_security::SecurityError;
@@ -24,6 +25,8 @@ pub trait Dialer: Send + Sync {
 #[derive(Clone, Default)]
 pub struct Connector {
     pub options: ConnectOptions,
+    /// See [`plaintext`].
+    pub allows_plaintext_secrets: bool,
     tls: Option<Arc<ClientTls>>,
     sasl: Option<Arc<SaslClient>>,
     dialer: Option<Arc<dyn Dialer>>,
@@ -44,6 +47,7 @@ impl Connector {
         let renamed = |error: SecurityError| SecurityError(properties.in_written_names(&error.0));
         Ok(Self {
             options: ConnectOptions::default(),
+            allows_plaintext_secrets: plaintext::has_consent(properties),
             tls: tls.transpose().map_err(renamed)?.map(Arc::new),
             sasl: sasl.transpose().map_err(renamed)?.map(Arc::new),
             dialer: None,

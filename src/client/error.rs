@@ -75,6 +75,14 @@ pub enum ClientError {
     NoTopic { name: String, advice: String },
     #[error("partition {partition} of `{topic}` has no leader; `ringmain cluster status` says why")]
     NoLeader { topic: String, partition: i32 },
+    #[error(
+        "{secret} would cross the network unencrypted, on the connection to {address}; {advice}"
+    )]
+    Unencrypted {
+        secret: String,
+        address: String,
+        advice: String,
+    },
     #[error("cannot encode {api:?}: {reason}")]
     Encode { api: ApiKey, reason: String },
 }
@@ -206,6 +214,7 @@ impl ClientError {
             | Self::Version { .. }
             | Self::Records { .. }
             | Self::NoTopic { .. }
+            | Self::Unencrypted { .. }
             | Self::Encode { .. } => false,
         }
     }

@@ -4,8 +4,8 @@
 //! ([`metadata`], [`topics`], [`configs`]), [`cluster`] (routing to all brokers), then records: [`producer`] with
 //! [`partitioner`] and [`produce_response`], [`consumer`] with [`fetch_response`], and consumer groups: [`groups`] (administration),
 //! [`member`], `share_member`. [`transactions`] has administration only. `connector` and `stream` add TLS and SASL;
-//! `users`, `acls`, `quotas` and `tokens` administer security. `retry` has the deadline and backoff of every retry
-//! loop.
+//! `users`, `acls`, `quotas` and `tokens` administer security, `plaintext` keeps their secrets off the network, and
+//! `lockout` finds out who the caller is. `retry` has the deadline and backoff of every retry loop.
 //!
 //! The commands and the API share `positions`, `lag`, `offset_reset`, `hanging`, `topic_description`,
 //! `reassignment_progress` and `record_json`. `survey` queries all brokers at once without retries, and `scan` reads
@@ -35,10 +35,12 @@ pub mod fetch_response;
 pub mod groups;
 pub mod hanging;
 pub mod lag;
+mod lockout;
 pub mod member;
 pub mod metadata;
 pub mod offset_reset;
 pub mod partitioner;
+pub mod plaintext;
 pub mod positions;
 pub mod produce_response;
 pub mod producer;

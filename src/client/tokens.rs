@@ -100,6 +100,8 @@ impl Client {
         what: &str,
         read: impl FnOnce(&mut Reader<'_>) -> Result<T, WireError>,
     ) -> Result<T, ClientError> {
+        // Each of these requests, or its response, has an HMAC.
+        self.require_private("a token's password")?;
         let version = self.version(api, version, version)?;
         self.query(api, version, request, |body, _| {
             let mut reader = Reader::of_response(body);

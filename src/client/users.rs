@@ -107,7 +107,7 @@ impl Client {
         Ok(users)
     }
 
-    /// Sends the salted password, never the password.
+    /// Sends the salted password, never the password. It is a secret too, because it suffices to log in with SCRAM.
     pub fn set_credential(
         &mut self,
         user: &str,
@@ -115,6 +115,7 @@ impl Client {
         password: &str,
         iterations: u32,
     ) -> Result<(), ClientError> {
+        self.require_private("the user's credential")?;
         let salt: [u8; SALT_BYTES] = rand::random();
         let upsertion = ScramCredentialUpsertion::default()
             .with_name(text(user))

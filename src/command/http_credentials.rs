@@ -3,20 +3,17 @@
 
 use super::client_config::CommandConfigArgs;
 use ringmain_client::ConnectOptions;
+use ringmain_client::plaintext::PLAINTEXT_CREDENTIALS;
 use ringmain_config::endpoint::is_loopback;
 use ringmain_security::sasl::Mechanism;
-
-/// The client property with which a user accepts unencrypted credentials.
-pub const PLAINTEXT_CREDENTIALS: &str = "ringmain.http.plaintext.credentials";
 
 /// Applies to a server that the user has named. Plain HTTP needs the user's consent, unless the configuration has no
 /// TLS and either no secret is sent or the server is on this host.
 pub(super) fn may_travel_to(url: &str, config: &CommandConfigArgs) -> bool {
-    let has_consent = config.get(PLAINTEXT_CREDENTIALS);
+    let connector = config.connector(ConnectOptions::default());
     url.starts_with("https:")
-        || has_consent.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
-        || (!config.connector(ConnectOptions::default()).has_tls()
-            && (is_ticket(config) || is_loopback(&host_of(url))))
+        || connector.allows_plaintext_secrets
+        || (!connector.has_tls() && (is_ticket(config) || is_loopback(&host_of(url))))
 }
 
 /// A Kerberos ticket holds no password, and only the service that it was issued for accepts it.

@@ -7,7 +7,7 @@
 
 mod admin_client;
 pub mod client_config;
-pub mod http_credentials;
+mod http_credentials;
 pub mod interrupt;
 mod listing;
 pub mod options;

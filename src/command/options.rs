@@ -33,6 +33,9 @@ pub struct ConnectArgs {
     /// Timeout for requests to the cluster
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = parse_timeout)]
     pub timeout: Duration,
+    /// For the imitations of Kafka's scripts, which send secrets over any connection, as Kafka's do
+    #[arg(long, hide = true)]
+    as_kafka_script: bool,
 }
 
 impl ConnectArgs {
@@ -42,6 +45,7 @@ impl ConnectArgs {
             bootstrap: None,
             config,
             timeout,
+            as_kafka_script: false,
         }
     }
 
@@ -63,10 +67,12 @@ impl ConnectArgs {
     }
 
     pub fn connector(&self) -> Connector {
-        self.config.connector(ConnectOptions {
+        let mut connector = self.config.connector(ConnectOptions {
             timeout: self.timeout,
             ..ConnectOptions::default()
-        })
+        });
+        connector.allows_plaintext_secrets |= self.as_kafka_script;
+        connector
     }
 
     /// For requests that carry a timeout of their own.

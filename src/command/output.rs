@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::{Failure, Target, is_watched, print_notice};
 use ringmain_base::text::{needs_escape, printable};
+use ringmain_security::acl::lockout::Lockout;
 
 /// Prints one line. Control characters in it are escaped, line breaks too.
 pub fn print_line(text: &str) -> Result<(), Failure> {
@@ -179,6 +180,31 @@ impl Target {
             self.announce();
         }
         Ok(())
+    }
+
+    /// Like [`Self::confirm`] for a command that proceeds without a terminal, unless the change has `lockouts`. Those
+    /// are shown above the prompt, or in the refusal.
+    pub fn confirm_lockouts(
+        &self,
+        yes: bool,
+        lockouts: &[Lockout],
+        question: impl FnOnce() -> String,
+        declined: &str,
+    ) -> Result<(), Failure> {
+        if lockouts.is_empty() {
+            return self.confirm(yes, question, declined);
+        }
+        let warnings = Vec::from_iter(lockouts.iter().map(|it| it.warning())).join("; ");
+        let question = || {
+            let text = question();
+            let _ = writeln!(io::stderr(), "Warning: {warnings}.");
+            text
+        };
+        let declined = match io::stdin().is_terminal() {
+            true => declined.to_owned(),
+            false => format!("{warnings}; {declined}"),
+        };
+        self.confirm(Consent::required_unless(yes), question, &declined)
     }
 
     /// Names the target on standard error if a profile is in use, or a variable has overridden it.

@@ -15,6 +15,7 @@ use super::profile::REGISTRY;
 use super::{ConnectArgs, Failure, Target, print_notice};
 use ringmain_client::ConnectOptions;
 use ringmain_client::cluster::bootstrap_addresses;
+use ringmain_config::endpoint::is_loopback;
 use ringmain_config::schema_registry::LISTEN;
 use ringmain_registry::RegistryError;
 use ringmain_registry::api::Request;
@@ -218,13 +219,12 @@ impl Server {
                 "give the registry's URL without credentials, and {USER_INFO}=USER:PASSWORD in --command-config"
             ));
         }
-        let names_scheme = url.contains("://");
         let url = match url.split_once("://") {
             Some((scheme, rest)) => format!("{}://{rest}", scheme.to_ascii_lowercase()),
             None if connector.has_tls() => format!("https://{url}"),
             None => format!("http://{url}"),
         };
-        let (login, authorization) = login(config, bootstrap, &url, names_scheme)?;
+        let (login, authorization) = login(config, bootstrap, &url)?;
         let tls = properties.schema_registry_tls()?;
         let mut transport = HttpTransport::new(&url, &tls, authorization, timeout)?;
         if matches!(login, Login::IfRingmain) {
@@ -297,18 +297,19 @@ impl Login {
     }
 }
 
-/// A user who writes `http://` and gives the registry its own credentials has chosen to send those unencrypted.
 fn login(
     config: &CommandConfigArgs,
     bootstrap: &str,
     url: &str,
-    names_scheme: bool,
 ) -> Result<(Login, Option<Authorization>), String> {
     let (properties, connector) = (
         config.properties(),
         config.connector(ConnectOptions::default()),
     );
     let (host, may_travel) = (host_of(url), may_travel_to(url, config));
+    // The registry's own credentials are a password or a token, whatever the cluster's mechanism and protocol are.
+    let may_send_own =
+        url.starts_with("https:") || is_loopback(&host) || connector.allows_plaintext_secrets;
     let mut brokers = bootstrap_addresses(bootstrap).into_iter();
     let is_broker = brokers.any(|it| host_of(it).eq_ignore_ascii_case(&host));
     // A profile applies only to its own servers, and to one that is named together with it.
@@ -330,9 +331,7 @@ fn login(
         (Some(info), None) if !info.contains(':') => Err(format!(
             "write {USER_INFO} in --command-config as USER:PASSWORD"
         )),
-        (Some(_), None) | (None, Some(_)) if !(names_scheme || may_travel) => {
-            Ok((Login::Withheld, None))
-        }
+        (Some(_), None) | (None, Some(_)) if !may_send_own => Ok((Login::Withheld, None)),
         (Some(info), None) => own(USER_INFO, format!("Basic {}", STANDARD.encode(info))),
         (None, Some(token)) => own(TOKEN, format!("Bearer {token}")),
         (None, None) if connector.sasl().is_none() => Ok((Login::None, None)),

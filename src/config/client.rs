@@ -59,6 +59,24 @@ impl SentProperties {
         self.entries.is_empty()
     }
 
+    /// Whether there is more than what a client needs to verify a server's certificate.
+    pub fn has_secret(&self) -> bool {
+        const PUBLIC: [&str; 11] = [
+            "client.id",
+            "security.protocol",
+            "ssl.ca.location",
+            "ssl.ca.pem",
+            "ssl.cipher.suites",
+            "ssl.enabled.protocols",
+            "ssl.endpoint.identification.algorithm",
+            "ssl.protocol",
+            "ssl.truststore.certificates",
+            "ssl.truststore.location",
+            "ssl.truststore.type",
+        ];
+        self.entries.keys().any(|it| !PUBLIC.contains(&it.as_str()))
+    }
+
     pub fn receive(&self) -> Result<ClientProperties, String> {
         let mut files = BTreeMap::new();
         for (path, text) in &self.files {

@@ -5,7 +5,7 @@
 //!   one shard    [ fixed ][ budgets that are set ][ the others, all shrunk by one factor ]
 //! ```
 //! The quarter is for what has no budget: partitions, connections, metadata, socket buffers and the allocator's slack.
-//! HTTP requests may hold half of it.
+//! HTTP requests may hold half of it, and the backlog's index an eighth.
 //! A budget that differs between cores counts with its mean, so raising it on one core shrinks the defaults on all.
 
 use super::broker::BrokerConfig;
@@ -97,6 +97,11 @@ fn registry_bytes(memory_bytes: u64) -> (u64, u64) {
 impl BrokerConfig {
     pub fn http_budgets(&self) -> HttpBudgets {
         HttpBudgets::new(self.memory_bytes, self.schema_registry.listen.is_some())
+    }
+
+    /// The memory for the index of the node's backlog, which comes out of the quarter.
+    pub fn backlog_index_bytes(&self) -> u64 {
+        self.memory_bytes.unwrap_or(8192 * MIB) / 32
     }
 
     /// The internal budgets get the memory that the static budgets leave, and are fixed while the broker runs.

@@ -45,6 +45,8 @@ pub struct StoreConfig {
     pub location: Location,
     pub threads: usize,
     pub upload_bytes: usize,
+    /// The node's memory, from which the size limits of objects and listings follow.
+    pub memory_bytes: u64,
 }
 
 #[derive(Debug, Clone)]
@@ -149,6 +151,7 @@ impl BrokerConfig {
             location,
             threads: shards.div_ceil(4).clamp(2, 8),
             upload_bytes: UPLOAD_BYTES_MAX.min(memory_bytes / 32) as usize,
+            memory_bytes,
         })
     }
 

@@ -28,6 +28,10 @@ const POOLED_BYTES_MIN: usize = 64 << 10;
 const STREAMED_BYTES_MIN: usize = 32 << 10;
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;
+const HUGE_PAGE_BLOCKS: usize = HUGE_PAGE_BYTES / DISK_BLOCK_BYTES;
+
+/// A page of a retired region is *sparse* if fewer of its blocks are in use. Its free blocks are never used again.
+const DENSE_PAGE_BLOCKS_MIN: usize = HUGE_PAGE_BLOCKS / 8 * 7;
 
 /// Huge pages that one call returns to the kernel. Each takes tens of microseconds.
 const TRIMMED_AT_A_TIME: usize = 64;
@@ -80,12 +84,60 @@ impl BlockPool {
         }
     }
 
-    /// New blocks come from a region of this size. Those that are in use stay where they are.
+    /// New blocks come from a region of this size, and the present region is retired unless it has that size already.
+    /// The owner of a long-lived buffer must [move](Self::moved) it if it [pins a sparse page](Self::sparse_page_use).
     pub fn resize(&self, bytes_max: usize) {
-        self.bytes_max.set(bytes_max);
+        let former = self.bytes_max.replace(bytes_max);
+        if former.div_ceil(HUGE_PAGE_BYTES) == bytes_max.div_ceil(HUGE_PAGE_BYTES) {
+            return;
+        }
         if let Some(Some(region)) = self.region.take().get() {
             self.retired.borrow_mut().push(Arc::downgrade(region));
         }
+    }
+
+    /// Whether any buffer pins a sparse page of a retired region.
+    pub fn has_sparse_pages(&self) -> bool {
+        let is_sparse = |page: &HugePage| (1..DENSE_PAGE_BLOCKS_MIN).contains(&page.used_blocks);
+        let retired = self.retired.borrow();
+        let mut regions = retired.iter().filter_map(Weak::upgrade);
+        regions.any(|it| it.allocations().pages.iter().any(is_sparse))
+    }
+
+    /// If a buffer of this pool pins sparse pages of a retired region, returns the blocks in use in the emptiest one.
+    pub fn sparse_page_use(&self, buffer: &BlockBuffer) -> Option<usize> {
+        let Memory::Pooled(blocks) = &*buffer.memory else {
+            return None;
+        };
+        if let Some(Some(region)) = self.region.borrow().get()
+            && Arc::ptr_eq(region, &blocks.region)
+        {
+            return None;
+        }
+        let mut allocations = blocks.region.allocations();
+        let pages = allocations.pages_of(blocks.allocation, blocks.count);
+        let used_blocks = pages.map(|(page, _)| page.used_blocks).min();
+        used_blocks.filter(|it| *it < DENSE_PAGE_BLOCKS_MIN)
+    }
+
+    /// Returns a copy of the buffer in new memory, with the same capacity and positions.
+    pub fn moved(&self, buffer: &BlockBuffer) -> BlockBuffer {
+        let skip = buffer.filled.start;
+        let mut copy = self.buffer(skip, buffer.capacity - skip);
+        copy.push(buffer.get(buffer.filled.clone()).unwrap_or_default());
+        copy
+    }
+
+    /// The size of the huge pages that have not been returned to the kernel, including those of retired regions.
+    pub fn resident_bytes(&self) -> usize {
+        let current = self.region.borrow().get().cloned().flatten();
+        let retired = self.retired.borrow();
+        let regions = retired.iter().filter_map(Weak::upgrade).chain(current);
+        let count = |region: Arc<Region>| {
+            let allocations = region.allocations();
+            allocations.pages.iter().filter(|it| it.is_resident).count()
+        };
+        regions.map(count).sum::<usize>() * HUGE_PAGE_BYTES
     }
 
     /// Allocates whole blocks with space for `len` bytes, starting at byte `skip`.
@@ -358,8 +410,8 @@ impl Drop for PooledBlocks {
     fn drop(&mut self) {
         let mut allocations = self.region.allocations();
         allocations.allocator.free(self.allocation);
-        for page in allocations.pages_of(self.allocation, self.count) {
-            page.users = page.users.saturating_sub(1);
+        for (page, blocks) in allocations.pages_of(self.allocation, self.count) {
+            page.used_blocks = page.used_blocks.saturating_sub(blocks);
         }
     }
 }
@@ -387,21 +439,25 @@ struct Allocations {
 
 #[derive(Default, Clone)]
 struct HugePage {
-    /// The number of allocations that overlap this page.
-    users: u32,
+    used_blocks: usize,
     is_resident: bool,
 }
 
 impl Allocations {
+    /// The pages that an allocation of `count` blocks overlaps, each with the number of those blocks that it has.
     fn pages_of(
         &mut self,
         allocation: Allocation,
         count: usize,
-    ) -> impl Iterator<Item = &mut HugePage> {
-        const BLOCKS: usize = HUGE_PAGE_BYTES / DISK_BLOCK_BYTES;
-        let first = allocation.offset as usize;
-        let pages = first / BLOCKS..(first + count).div_ceil(BLOCKS);
-        self.pages.get_mut(pages).unwrap_or_default().iter_mut()
+    ) -> impl Iterator<Item = (&mut HugePage, usize)> {
+        let start = allocation.offset as usize;
+        let end = start + count;
+        let indexes = start / HUGE_PAGE_BLOCKS..end.div_ceil(HUGE_PAGE_BLOCKS);
+        let pages = self.pages.get_mut(indexes.clone()).unwrap_or_default();
+        let overlap = move |index: usize| {
+            end.min((index + 1) * HUGE_PAGE_BLOCKS) - start.max(index * HUGE_PAGE_BLOCKS)
+        };
+        pages.iter_mut().zip(indexes.map(overlap))
     }
 }
 
@@ -449,8 +505,8 @@ impl Region {
         let mut allocations = self.allocations();
         let allocation = allocations.allocator.allocate(u32::try_from(count).ok()?)?;
         allocations.has_given_since_trim = true;
-        for page in allocations.pages_of(allocation, count) {
-            page.users += 1;
+        for (page, blocks) in allocations.pages_of(allocation, count) {
+            page.used_blocks += blocks;
             page.is_resident = true;
         }
         drop(allocations);
@@ -466,7 +522,7 @@ impl Region {
         if std::mem::take(&mut allocations.has_given_since_trim) {
             return;
         }
-        let unused = |(_, page): &(usize, &mut HugePage)| page.is_resident && page.users == 0;
+        let unused = |(_, page): &(usize, &mut HugePage)| page.is_resident && page.used_blocks == 0;
         let pages = allocations.pages.iter_mut().enumerate();
         for (index, page) in pages.filter(unused).take(TRIMMED_AT_A_TIME) {
             // SAFETY: the page is in the region, and cannot be allocated while the lock is held.

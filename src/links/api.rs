@@ -381,6 +381,14 @@ pub fn send_to_node<T: DeserializeOwned>(
         Request::Verify { .. } | Request::Unmirrored { .. } => ("cannot verify", SOURCE_TIMEOUT),
         _ => ("cannot change the link", SOURCE_TIMEOUT),
     };
+    let properties = match request {
+        Request::Create { spec, .. } => Some(&spec.client),
+        Request::Alter { changes, .. } => changes.client.as_ref(),
+        _ => None,
+    };
+    if properties.is_some_and(SentProperties::has_secret) {
+        client.require_private("the link's credentials")?;
+    }
     let body = serde_json::to_vec(request).expect("requests have string keys and go to memory");
     let body = client.call_links(&body, timeout).map_err(|error| match error {
         ClientError::Lost { address, .. } => {

@@ -141,6 +141,7 @@ impl Broker {
             location: Location::Directory("/tier".into()),
             threads: 1,
             upload_bytes: 0,
+            memory_bytes: u64::MAX,
         };
         let bucket = Bucket::open(config, Default::default()).unwrap();
         bucket.guard().set(Permission {

@@ -398,6 +398,11 @@ impl AdminState {
         self.0.effective_config.at(&self.image())
     }
 
+    /// The configuration without the dynamic settings.
+    pub fn static_config(&self) -> &BrokerConfig {
+        &self.0.config
+    }
+
     pub fn rebalance_config(&self) -> RebalanceConfig {
         self.config()
             .map_or(self.0.config.rebalance, |it| it.rebalance)

@@ -57,8 +57,10 @@ use unclaimed::Unclaimed;
 /// The folder of the backlog files in a data directory.
 pub const BACKLOG_DIR: &str = "backlog";
 
-/// No new file is created once a node has this many spans, which take 256 MiB of memory.
-const SPANS_MAX: usize = 16 << 20;
+/// The memory of a span in the index, with the spare capacity of its segment's list.
+const SPAN_INDEX_BYTES: u64 = 2 * size_of::<Span>() as u64;
+/// The memory of a file in the index, with an allowance for its entries in the lists of [`State`].
+const FILE_INDEX_BYTES: u64 = size_of::<BacklogFile>() as u64 + 256;
 
 /// Identifies the runs of one segment. The low 16 bits are the log's truncation count; the rest is random.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -81,6 +83,9 @@ impl MarkerId {
 pub struct BacklogSetup {
     /// The limit on the total size of the node's backlog files. 0 disables new files.
     pub bytes_max: u64,
+    /// No new file is created while the files and spans of the data directory take this much memory. Files that exist
+    /// at startup are opened regardless.
+    pub(crate) index_bytes_max: u64,
     pub file_bytes: u64,
     /// How long a file may hold expired records before its other records are written back regardless of load.
     pub(crate) expired_ms_max: i64,
@@ -95,6 +100,7 @@ impl BacklogSetup {
     /// Write-back on a full disk needs free space for one file, which the commit log's reserve provides.
     pub fn new(
         bytes_max: u64,
+        index_bytes_max: u64,
         commit_log_bytes: u64,
         shard_count: u16,
         raise_format: fn(&Path) -> io::Result<()>,
@@ -103,6 +109,7 @@ impl BacklogSetup {
         let file_bytes = Self::FILE_BYTES_MAX.min(commit_log_bytes / 2);
         Self {
             bytes_max,
+            index_bytes_max,
             file_bytes: file_bytes.min(share_bytes.max(4 << 20)),
             expired_ms_max: 10 * 60 * 1000,
             raise_format,
@@ -115,6 +122,7 @@ impl BacklogSetup {
     /// For commit logs of about 100 KiB.
     pub const SIMULATED: Self = Self {
         bytes_max: u64::MAX,
+        index_bytes_max: u64::MAX,
         file_bytes: 64 << 10,
         expired_ms_max: 4_000,
         raise_format: |_| Ok(()),
@@ -347,8 +355,9 @@ impl Backlog {
     fn begin_file(&self, setup: &BacklogSetup) -> Option<Arc<BacklogFile>> {
         let mut state = self.state();
         let bytes = state.bytes.saturating_add(setup.file_bytes);
+        let spans = self.spans.load(Ordering::Relaxed) as u64;
         if bytes > setup.bytes_max
-            || self.spans.load(Ordering::Relaxed) >= SPANS_MAX
+            || spans * SPAN_INDEX_BYTES + state.files * FILE_INDEX_BYTES >= setup.index_bytes_max
             || expired::stops_new_files(state.expired_bytes, state.bytes, setup.file_bytes)
         {
             return None;
@@ -482,6 +491,20 @@ impl Backlog {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_file_is_begun_while_the_index_fills_its_memory() {
+        let setup = BacklogSetup::new(u64::MAX, 1 << 20, 8 << 20, 1, |_| Ok(()));
+        let backlog = Backlog::new(Path::new("/data"));
+        let file = backlog.begin_file(&setup).unwrap();
+        let mut spans = Vec::from_iter((0..32_000).map(|_| backlog.new_span(&file, 0, 1)));
+        assert!(backlog.begin_file(&setup).is_some());
+        spans.extend((0..1_000).map(|_| backlog.new_span(&file, 0, 1)));
+        assert!(backlog.begin_file(&setup).is_none());
+        backlog.release(spans, Release::WrittenBack);
+        let files = (0..10_000).map_while(|_| backlog.begin_file(&setup));
+        assert!((1_000..4_096).contains(&files.count()), "files count too");
+    }
 
     #[test]
     fn deleted_records_do_not_count_while_a_damaged_neighbour_keeps_their_file() {

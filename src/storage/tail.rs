@@ -17,6 +17,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use ringmain_base::compact::SortCompact;
 use ringmain_base::limits::DISK_BLOCK_BYTES;
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::blocks::{BlockBuffer, BlockPool};
@@ -32,6 +33,9 @@ const BATCH_OVERHEAD_BYTES: usize = size_of::<TailBatch>();
 
 /// The most unevictable chunks that one eviction skips.
 const PASSED_OVER_MAX: usize = 16;
+
+/// How much one [`TailCache::trim`] copies, which bounds the pause of the core.
+const MOVED_BYTES_MAX: usize = 4 << 20;
 
 /// A range smaller than 1/N of its chunk is copied instead of shared, because sharing would keep the whole chunk alive.
 const SHARED_PART: usize = 2;
@@ -161,9 +165,40 @@ impl TailCache {
 
     /// Evicts what no longer fits. Unwritten batches are evicted once they are written.
     pub fn resize(&self, budget_bytes: usize) {
-        self.budget_bytes.set(budget_bytes);
         self.pool.resize(budget_bytes);
+        self.step_towards_size(budget_bytes);
+    }
+
+    /// Like [`Self::resize`], for a budget that holds only until the next step. The pool keeps its size.
+    pub fn step_towards_size(&self, budget_bytes: usize) {
+        self.budget_bytes.set(budget_bytes);
         self.evict();
+    }
+
+    /// Returns unused memory to the kernel. Must be called periodically.
+    ///
+    /// After a resize, a few chunks could pin huge pages of the pool's former region until they are evicted, which
+    /// under a light load is never. So those chunks are moved, beginning with the emptiest pages.
+    pub fn trim(&self) {
+        if self.pool.has_sparse_pages() {
+            let order = self.order.borrow();
+            let mut pinning = Vec::from_iter(order.iter().filter_map(|chunk| {
+                let page_use = self.pool.sparse_page_use(chunk.memory.borrow().as_ref()?)?;
+                Some((page_use, chunk))
+            }));
+            pinning.sort_compact_by_key(|(page_use, _)| *page_use);
+            let mut moved_bytes = 0;
+            for (_, chunk) in pinning {
+                if moved_bytes >= MOVED_BYTES_MAX {
+                    break;
+                }
+                if let Some(memory) = &mut *chunk.memory.borrow_mut() {
+                    *memory = self.pool.moved(memory);
+                    moved_bytes += memory.capacity();
+                }
+            }
+        }
+        self.pool.trim();
     }
 
     pub fn budget_bytes(&self) -> usize {

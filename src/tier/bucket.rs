@@ -12,6 +12,7 @@ mod emulator_tests;
 mod errors;
 mod google;
 mod issuer;
+mod limits;
 #[cfg(test)]
 mod mock;
 mod multipart;
@@ -41,7 +42,7 @@ use bytes::Bytes;
 use futures_lite::{StreamExt, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt};
+use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
 use ringmain_base::log::{info, warn};
 use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
@@ -50,6 +51,7 @@ use tokio::task::spawn_blocking;
 use super::directory;
 use super::store::{Listed, Store, StoreError, optional};
 use super::writers::{Access, WriteGuard};
+use limits::ResponseLimit;
 use remote::Remote;
 use ringmain_base::TimestampMs;
 use ringmain_base::sync::lock;
@@ -333,6 +335,12 @@ impl Store for Bucket {
         let client = self.client();
         let task = async move {
             let path = client.path(&key)?;
+            // If the upload succeeded, retention would delete the only records that this node can read.
+            if let Err(error) = client.object_limit().check(bytes.len() as u64) {
+                let error = unavailable(format!("cannot write {key}: {error}"));
+                client.report(Operation::Put, Some(&error));
+                return Err(error);
+            }
             let request = || client.objects.put(&path, bytes.clone().into());
             client.write_with_retries(request).await?;
             client.metrics.count_uploaded(bytes.len());
@@ -504,10 +512,24 @@ impl Client {
     }
 
     async fn read(&self, path: &Path, range: Option<Range<u64>>) -> object_store::Result<Bytes> {
-        match range {
-            Some(range) => self.objects.get_range(path, range).await,
-            None => self.objects.get(path).await?.bytes().await,
-        }
+        let limit = range.as_ref().map_or(self.object_limit(), |it| {
+            ResponseLimit::Range(it.end.saturating_sub(it.start))
+        });
+        let mut options = GetOptions::new().with_range(range);
+        options.extensions.insert(limit);
+        let found = self.objects.get_opts(path, options).await?;
+        // A directory has no transport that checks the limit, and has not read the file yet.
+        let checked = limit.check(found.range.end.saturating_sub(found.range.start));
+        checked.map_err(|error| object_store::Error::Generic {
+            store: "directory",
+            source: error.into(),
+        })?;
+        found.bytes().await
+    }
+
+    fn object_limit(&self) -> ResponseLimit {
+        let memory_bytes = self.config.memory_bytes;
+        ResponseLimit::Object { memory_bytes }
     }
 
     /// Tests whether the credentials work. Error codes do not show that: a revoked role also gets `AccessDenied`.
@@ -550,9 +572,18 @@ impl Client {
             }
         };
         let (folder, mut token, mut found) = (self.path(&prefix)?, None, Vec::new());
-        let mut tokens = HashSet::new();
+        let (mut tokens, mut held_bytes) = (HashSet::new(), 0);
+        let memory_bytes = self.config.memory_bytes;
         loop {
             let page = remote.list_page(&folder, token).await?;
+            let keys = page.result.objects.iter().map(|it| it.location.as_ref());
+            let texts = keys.chain(page.page_token.as_deref());
+            // The lists have spare capacity of up to their length.
+            held_bytes += texts
+                .map(|it| (it.len() + 2 * size_of::<Listed>()) as u64)
+                .sum::<u64>();
+            let checked = ResponseLimit::Listing { memory_bytes }.check(held_bytes);
+            checked.map_err(unavailable)?;
             found.extend(page.result.objects.iter().filter_map(|object| {
                 Some(Listed {
                     key: object

@@ -195,6 +195,7 @@ pub(super) fn try_open(location: Location) -> Result<Bucket, String> {
         location,
         threads: 1,
         upload_bytes: 0,
+        memory_bytes: 128 << 20,
     };
     Bucket::open(config, Arc::default())
 }

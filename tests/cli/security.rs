@@ -67,7 +67,7 @@ ringmain.admin.security.listener = "SASL_SSL"
         path.to_str().unwrap().to_owned()
     }
 
-    fn run(&self, login: &str, line: &str, input: &str) -> Ended {
+    pub fn run(&self, login: &str, line: &str, input: &str) -> Ended {
         let words: Vec<&str> = line.split(' ').chain(["--command-config", login]).collect();
         runner::run(&self.broker.bootstrap(), &words, input.as_bytes())
     }

@@ -8,12 +8,13 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 
+use crate::harness::network::Network;
 use crate::harness::security::{ADMIN, APP, Operation, PeerListener, Peers, Resource, password};
 use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for, wait_until};
 use crate::http::Http;
 use crate::support::calls::{create_topic, describe_topic};
 use crate::support::certificates::Authority;
-use crate::support::{Broker, Settings};
+use crate::support::{Broker, Settings, skip};
 
 const EXPORT: &str = "/v1/topics/orders/records/export";
 const RECORDS: &str = "/v1/topics/orders/records";
@@ -195,10 +196,13 @@ fn other_sites_are_refused(http: &Http) {
         "/v1/session",
         "/v1/overview",
         RECORDS,
+        "/v1/status",
+        "/v1/events",
+        "/v1/host",
     ] {
         assert_eq!(rebound.get(path).error(403)["code"], "bad_host");
     }
-    for path in ["/metrics", "/healthz", "/readyz", "/v1/status"] {
+    for path in ["/metrics", "/healthz", "/readyz"] {
         assert_eq!(rebound.get(path).status, 200, "{path}");
     }
     for (name, value) in [
@@ -255,6 +259,32 @@ fn bad_requests_get_json_errors(broker: &Broker) {
 }
 
 #[test]
+fn only_a_request_for_one_of_the_nodes_names_gets_the_names_of_topics() {
+    let config = "ringmain.console.allowed.hosts = 'alias.example'
+        advertised.listeners = 'PLAINTEXT://node1.example:9092'";
+    let broker = Settings::default().config(config).start();
+    create_topic(&mut broker.wire(), "payroll", 1);
+    let http = Http::of_broker(&broker);
+    for host in ["10.1.2.3", "localhost", "node1.example", "alias.example"] {
+        let own = http.with("host", &format!("{host}:9644"));
+        for path in ["/metrics", "/v1/events"] {
+            wait_until("the topic is named", || {
+                own.get(path).text.contains("payroll")
+            });
+        }
+        own.get("/v1/status").ok();
+    }
+    let rebound = http.with("host", "other.example:9644");
+    let metrics = rebound.get("/metrics").text;
+    assert!(metrics.contains("topic=\"(other)\""), "{metrics}");
+    assert!(!metrics.contains("payroll"), "{metrics}");
+    let permit = rebound.post("/v1/stop-permit", json!({"node": 1, "seconds": 1}));
+    for refused in [rebound.get("/v1/events"), permit] {
+        assert_eq!(refused.error(403)["code"], "bad_host");
+    }
+}
+
+#[test]
 fn settings_admit_remote_callers_and_further_names() {
     let config = "ringmain.console.allow.remote = true
         ringmain.console.allowed.hosts = 'Kafka.Example'";
@@ -272,6 +302,35 @@ fn settings_admit_remote_callers_and_further_names() {
     assert_eq!(changes.len(), 2, "{log}");
     assert!(changes[0].contains("User:ANONYMOUS") && changes[0].contains("create topic orders"));
     assert!(!log.contains("hello"), "{log}");
+}
+
+#[test]
+#[ignore = "gate"]
+fn the_console_passes_no_secret_to_another_host_without_tls() {
+    let network = match Network::enter(2) {
+        Ok(network) => network,
+        Err(reason) => return skip::unsupported(&skip::current_test(), &reason),
+    };
+    let settings = [
+        ("ringmain.console.allow.remote", "true"),
+        ("default.replication.factor", "2"),
+    ];
+    let mut cluster = Cluster::configure(2, Some(&network), &settings);
+    cluster.revive();
+    cluster.wait_healthy();
+    let http = Http::of_node(&cluster[1]);
+    let set = |node: i32, key: &str| {
+        let body = json!({"configs": {key: "3600000"}});
+        http.send("PATCH", &format!("/v1/nodes/{node}/configs"), Some(body))
+    };
+    let secret = "listener.name.client.ssl.key.password";
+    let refused = set(2, secret).error(403);
+    assert!(
+        refused.to_string().contains("the console of that node"),
+        "{refused}"
+    );
+    set(1, secret).ok();
+    set(2, "log.retention.ms").ok();
 }
 
 #[test]

@@ -16,6 +16,7 @@ mod events;
 mod http;
 mod metrics;
 mod prometheus;
+mod response_limits;
 mod stats;
 mod strangers;
 mod workload;

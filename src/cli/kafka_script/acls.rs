@@ -59,6 +59,7 @@ pub(super) fn run(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let args: AclsArgs = invocation.parse()?;
     let is_prefixed = args.resource_pattern_type.eq_ignore_ascii_case("prefixed");
     let call = Call::new(&args.connection, &[if args.add { "add" } else { "list" }]);
+    let call = call.flag("yes", args.add);
     let with_resources = (call.clone())
         .option("topic", &args.topic)
         .option("group", &args.group)

@@ -97,6 +97,7 @@ impl<'a> Call<'a> {
             .option("bootstrap-controller", &connection.bootstrap_controller)
             .option("command-config", &connection.command_config)
             .option("timeout", [TIMEOUT.as_secs()])
+            .flag("as-kafka-script", true)
     }
 
     pub fn flag(mut self, name: &str, is_set: bool) -> Self {

@@ -6,8 +6,8 @@ use clap::{Args, ValueHint};
 
 use crate::user::password::PasswordArgs;
 use ringmain_base::text::nearest_name;
+use ringmain_client::plaintext::{FORMER_PLAINTEXT_CREDENTIALS, PLAINTEXT_CREDENTIALS};
 use ringmain_command::Failure;
-use ringmain_command::http_credentials::PLAINTEXT_CREDENTIALS;
 use ringmain_command::options::parse_pair;
 use ringmain_command::profile::{ADMIN, BOOTSTRAP, REGISTRY, is_relative_path};
 use ringmain_config::client::ClientFile;
@@ -23,10 +23,11 @@ const MECHANISM_DEFAULT: &str = "SCRAM-SHA-256";
 const TRUST_PREFIXES: [&str; 2] = ["ssl.truststore.", "ssl.ca."];
 
 const READ_PREFIXES: [&str; 4] = ["security.", "ssl.", "sasl.", "schema.registry.ssl."];
-const READ_KEYS: [&str; 7] = [
+const READ_KEYS: [&str; 8] = [
     BOOTSTRAP,
     ADMIN,
     PLAINTEXT_CREDENTIALS,
+    FORMER_PLAINTEXT_CREDENTIALS,
     REGISTRY,
     "client.id",
     "metadata.broker.list",

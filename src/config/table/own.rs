@@ -19,7 +19,7 @@ pub(super) const ROWS: &[Setting] = settings! {
       "Whether a console without a log-in serves records and accepts changes from other hosts. If false, \
        only loopback callers may read records or change anything."],
     ["ringmain.console.allowed.hosts", List, "", Any, ReadOnly, Effective,
-      "Further host names that the console and the schema registry accept in the `Host` header, such as that of a reverse proxy."],
+      "Further host names that admin HTTP, the console and the schema registry accept in the `Host` header, such as that of a reverse proxy."],
     ["ringmain.console.schema.registry.basic.auth.user.info", Password, null, Any, ReadOnly, Effective,
       "`USER:PASSWORD` with which the console logs in to `ringmain.console.schema.registry.url`, for all its users."],
     ["ringmain.console.schema.registry.ssl.truststore.location", String, null, Any, ReadOnly, Effective,

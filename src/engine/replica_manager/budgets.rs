@@ -177,7 +177,9 @@ impl ReplicaManager {
             let share_bytes = self.budgets().tail_cache / self.stores().len();
             it.used_bytes().min(it.budget_bytes()) > share_bytes + EVICTION_STEP_BYTES
         }) {
-            tail.resize(tail.used_bytes().min(tail.budget_bytes()) - EVICTION_STEP_BYTES);
+            tail.step_towards_size(
+                tail.used_bytes().min(tail.budget_bytes()) - EVICTION_STEP_BYTES,
+            );
             executor::yield_if_needed().await;
         }
         self.divide_budgets(self.stores());

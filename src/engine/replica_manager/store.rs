@@ -43,7 +43,7 @@ use ringmain_storage::log_manager::{LogManager, ManagerSetup};
 pub(crate) const TICK_MS: u64 = 1000;
 
 /// [`BacklogSetup::new`], except in the simulation.
-pub(crate) type BacklogRule = fn(u64, u64, u16, fn(&Path) -> io::Result<()>) -> BacklogSetup;
+pub(crate) type BacklogRule = fn(u64, u64, u64, u16, fn(&Path) -> io::Result<()>) -> BacklogSetup;
 
 pub struct Store {
     pub dir: DirIndex,
@@ -96,6 +96,7 @@ impl Store {
             reserve_bytes: commit_logs_bytes.saturating_add(OTHER_RESERVE_BYTES),
             backlog: backlog(
                 config.disks.backlog_bytes / dirs.iter().count() as u64,
+                config.backlog_index_bytes() / dirs.iter().count() as u64,
                 config.commit_log_bytes,
                 shard_count,
                 raise_format_for_backlog,
@@ -156,7 +157,7 @@ impl Store {
     /// Starts the flushes that were postponed, retries the writes that had no space, and frees unused memory.
     pub(crate) fn tick(&self, now: TimestampMs) {
         self.logs.tick(now);
-        self.storage.tail.pool().trim();
+        self.storage.tail.trim();
     }
 
     /// The free space that appends may not use, on a file system of this size.

@@ -12,13 +12,16 @@ use axum::response::{IntoResponse, Response};
 use super::listener::Peer;
 use super::login::{self, Credentials, VIA, log_in};
 use super::negotiation::Negotiation;
-use super::{ApiError, audience, check_origin, diagnostics, known_hosts, stop_permit};
+use super::origin::{check_own_host, own_hosts};
+use super::{ApiError, audience, check_origin, diagnostics, stop_permit};
 use ringmain_observability::audience::Audience;
 use ringmain_security::acl::{Caller, Operation};
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::node::{ADMIN_LISTENER, NodeSecurity};
 use ringmain_security::{ANONYMOUS, admin_token};
 use ringmain_status::AdminState;
+
+pub(super) const METRICS_PATH: &str = "/metrics";
 
 const PROXY_HEADERS: [&str; 6] = [
     "forwarded",
@@ -78,6 +81,19 @@ impl Guard {
         if peer.has_skipped_tls {
             return Err(needs_tls());
         }
+        match check_own_host(&self.state, &head.headers) {
+            Ok(()) => self.authorize(peer, head).await,
+            // A scrape under any name keeps the alerts working, which need only the totals.
+            Err(_) if head.uri.path() == METRICS_PATH => {
+                self.authorize(peer, head).await?;
+                Ok(Audience::UNPRIVILEGED)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn authorize(&self, peer: &Peer, head: &Parts) -> Result<Audience, ApiError> {
+        let node = &self.node;
         let operation = match head.uri.path() {
             stop_permit::PATH => Operation::Alter,
             diagnostics::EVENTS_PATH | diagnostics::HOST_PATH => Operation::DescribeConfigs,
@@ -177,12 +193,7 @@ impl Guard {
         if operation == Operation::Alter {
             return Ok(());
         }
-        let hosts = self.state.config().map(|config| {
-            let listeners = config.client_listeners.clone().into_iter();
-            let advertised: Vec<_> = listeners.filter_map(|it| it.advertised).collect();
-            known_hosts(&config, &advertised)
-        });
-        let hosts = hosts.unwrap_or_default();
+        let hosts = own_hosts(&self.state);
         check_origin(&hosts, &Method::GET, head.uri.path(), &head.headers)
     }
 

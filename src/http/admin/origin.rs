@@ -7,6 +7,7 @@ use axum::http::{HeaderMap, Method, StatusCode};
 use super::ApiError;
 use ringmain_config::{BrokerConfig, Endpoint};
 use ringmain_security::audit::shorten;
+use ringmain_status::AdminState;
 
 /// Returns the host names that the `Host` header may have. IP addresses are always allowed.
 pub fn known_hosts(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<String> {
@@ -18,6 +19,36 @@ pub fn known_hosts(config: &BrokerConfig, advertised: &[Endpoint]) -> Vec<String
     hosts
 }
 
+/// [`known_hosts`] for the node's own routes, which dedicated controllers and nodes that wait to start serve too.
+pub(super) fn own_hosts(state: &AdminState) -> Vec<String> {
+    let (config, image) = (state.static_config(), state.image());
+    let listeners = config.client_listeners.iter();
+    let mut own = Vec::from_iter(listeners.map(|it| it.advertised_at(0)));
+    let voters = config.cluster.voters.iter();
+    own.extend(
+        voters
+            .filter(|it| it.0 == config.node_id)
+            .map(|it| it.1.clone()),
+    );
+    if let Some(registration) = image.registration(config.node_id) {
+        own.extend(registration.listeners.values().cloned());
+        own.extend(registration.controller.clone());
+    }
+    known_hosts(config, &own)
+}
+
+/// Fails if a page could have sent the request after DNS rebinding. A request without `Host` is not a browser's.
+pub(super) fn check_own_host(state: &AdminState, headers: &HeaderMap) -> Result<(), ApiError> {
+    if headers.contains_key("host") {
+        check_host(&own_hosts(state), "node", headers).map_err(bad_host)?;
+    }
+    Ok(())
+}
+
+fn bad_host(message: String) -> ApiError {
+    ApiError::new(StatusCode::FORBIDDEN, "bad_host", message)
+}
+
 pub(crate) fn check_origin(
     hosts: &[String],
     method: &Method,
@@ -25,8 +56,7 @@ pub(crate) fn check_origin(
     headers: &HeaderMap,
 ) -> Result<(), ApiError> {
     let text = |name: &str| Some(headers.get(name)?.to_str().unwrap_or("?"));
-    let host = check_host(hosts, "console", headers)
-        .map_err(|message| ApiError::new(StatusCode::FORBIDDEN, "bad_host", message))?;
+    let host = check_host(hosts, "console", headers).map_err(bad_host)?;
     // Other sites may link to the page.
     let is_link =
         method == Method::GET && path == "/" && text("sec-fetch-mode") == Some("navigate");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{DefaultBodyLimit, RawQuery, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router, middleware};
@@ -14,7 +14,9 @@ use tokio::sync::{Semaphore, watch};
 use super::guard::{self, Guard};
 use super::listener::{HttpListener, Peer, serve_with_slot};
 use super::login::{self, VIA};
+use super::origin::check_own_host;
 use super::{diagnostics, listings, negotiate, stop_permit};
+use ringmain_config::secrets::HIDDEN;
 use ringmain_io::tasks::spawn_blocking;
 use ringmain_observability::audience::Audience;
 use ringmain_observability::registry;
@@ -94,7 +96,7 @@ fn router(guard: Guard) -> Router {
     let reserve =
         post(stop_permit::reserve).layer(DefaultBodyLimit::max(stop_permit::BODY_BYTES_MAX));
     Router::new()
-        .route("/metrics", get(metrics))
+        .route(guard::METRICS_PATH, get(metrics))
         .route("/v1/status", get(status))
         .route(diagnostics::EVENTS_PATH, get(diagnostics::events))
         .route(diagnostics::HOST_PATH, get(diagnostics::host))
@@ -106,14 +108,19 @@ fn router(guard: Guard) -> Router {
         .with_state(state)
 }
 
-async fn readiness(State(state): State<AdminState>) -> Response {
+async fn readiness(State(state): State<AdminState>, headers: HeaderMap) -> Response {
     let reasons = state.health().reasons();
     if reasons.is_empty() {
         return "ready\n".into_response();
     }
+    // A reason may name hosts, files and settings.
+    let is_own_host = check_own_host(&state, &headers).is_ok();
     let lines: String = reasons
         .iter()
-        .map(|(part, reason)| format!("{part}: {}\n", without_principals(reason)))
+        .map(|(part, reason)| match is_own_host {
+            true => format!("{part}: {}\n", without_principals(reason)),
+            false => format!("{part}: {HIDDEN}\n"),
+        })
         .collect();
     (StatusCode::SERVICE_UNAVAILABLE, lines).into_response()
 }

@@ -18,6 +18,9 @@ impl From<ClientError> for ApiError {
                 Self::new(StatusCode::NOT_FOUND, "unknown_topic_or_partition", error)
             }
             ClientError::Encode { .. } => Self::bad_request(error),
+            ClientError::Unencrypted { .. } => {
+                Self::new(StatusCode::FORBIDDEN, "restricted", error)
+            }
             ClientError::Timeout { address, .. } => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "timeout",

@@ -17,13 +17,14 @@ use ringmain_client::Cluster;
 use ringmain_engine::net::console_link::User;
 use ringmain_io::tasks::{AnyOutput, spawn_blocking};
 use ringmain_registry::client::RegistryClient;
-use ringmain_security::acl::{AclSet, CLUSTER, Caller, Operation, ResourceType};
+use ringmain_security::acl::lockout::Administrator;
+use ringmain_security::acl::{AclSet, Caller, Operation, ResourceType};
 use ringmain_security::{ANONYMOUS, audit};
 use ringmain_status::http_memory::{Lease, Use};
 use ringmain_status::{AdminState, stats};
 
 const VIA: &str = "console";
-const CALLS_MAX: usize = 16;
+pub(super) const CALLS_MAX: usize = 16;
 const RECORD_CALLS_MAX: usize = 12;
 /// The memory for one fetch, and for one page with its JSON.
 const RECORD_CALL_BYTES: usize = 16 << 20;
@@ -237,22 +238,14 @@ impl Session {
         &self.acls
     }
 
-    /// Whether `acls` would let a principal change users and ACLs from the caller's address.
-    pub fn is_administrator(&self, principal: &str, acls: &AclSet) -> bool {
-        let caller = Caller {
-            principal,
-            ..self.caller()
-        };
-        let authorizer = self.console.security.authorizer();
-        authorizer.is_none_or(|it| {
-            it.allows(
-                acls,
-                caller,
-                Operation::Alter,
-                ResourceType::Cluster,
-                CLUSTER,
-            )
-        })
+    /// The caller, for the decision whether a change locks it out.
+    pub fn administrator(&self) -> Administrator {
+        Administrator {
+            principal: Some(self.user.principal.clone()),
+            address: self.user.address,
+            authorizer: self.console.security.authorizer().cloned(),
+            acls: self.acls().clone(),
+        }
     }
 
     /// Returns the caller if it may not describe all topics, so that totals over topics must be filtered.

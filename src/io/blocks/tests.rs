@@ -6,17 +6,7 @@ use crate::sim_disk::SimRandom;
 const PAGE: usize = HUGE_PAGE_BYTES;
 
 fn resident_pages(pool: &BlockPool) -> usize {
-    let current = pool.region.borrow().get().cloned().flatten();
-    let retired = pool.retired.borrow();
-    let regions = retired.iter().filter_map(Weak::upgrade).chain(current);
-    let count = |it: Arc<Region>| {
-        it.allocations()
-            .pages
-            .iter()
-            .filter(|page| page.is_resident)
-            .count()
-    };
-    regions.map(count).sum()
+    pool.resident_bytes() / PAGE
 }
 
 /// One batch in blocks of its own.
@@ -142,4 +132,16 @@ fn another_thread_may_read_and_drop() {
     assert!(pool.take(1).is_none(), "all of the region is in use");
     drop(all);
     assert!(pool.take(1).is_some());
+}
+
+#[test]
+fn a_resize_to_the_same_size_keeps_the_region() {
+    let pool = BlockPool::new(4 * PAGE);
+    let mut kept = Vec::new();
+    for _ in 0..20 {
+        kept.push(filled(&pool, &vec![1; POOLED_BYTES_MIN]));
+        pool.resize(4 * PAGE);
+    }
+    assert_eq!(resident_pages(&pool), 1);
+    assert!(!pool.has_sparse_pages());
 }

@@ -29,6 +29,7 @@ pub struct HttpTransport {
     authorization: Option<Authorization>,
     /// Whether requests go without `authorization` until a response asks for it with Ringmain's realm.
     awaits_challenge: AtomicBool,
+    response_bytes_max: u64,
 }
 
 impl HttpTransport {
@@ -65,7 +66,14 @@ impl HttpTransport {
             agent,
             authorization,
             awaits_challenge: AtomicBool::new(false),
+            response_bytes_max: RESPONSE_BYTES_MAX,
         })
+    }
+
+    /// Lowers the size limit of a response, for a caller with a memory budget.
+    pub fn with_responses_up_to(mut self, bytes: u64) -> Self {
+        self.response_bytes_max = bytes.min(RESPONSE_BYTES_MAX);
+        self
     }
 
     /// Sends the credentials only after a challenge with Ringmain's realm, because a third-party registry has no use
@@ -98,7 +106,10 @@ impl HttpTransport {
             self.awaits_challenge.store(false, Ordering::Relaxed);
             return self.exchange(request);
         }
-        let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
+        let body = response
+            .body_mut()
+            .with_config()
+            .limit(self.response_bytes_max);
         let body = body.read_to_string()?;
         Ok((response.status().as_u16(), body))
     }

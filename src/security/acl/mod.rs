@@ -3,6 +3,7 @@
 mod authorizer;
 mod filter;
 mod host;
+pub mod lockout;
 mod rules;
 mod set;
 pub mod validation;

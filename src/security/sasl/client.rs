@@ -51,6 +51,16 @@ impl SaslClient {
         }
     }
 
+    /// The user that logs in. `None` if the broker derives the user from a token or a ticket.
+    pub fn user(&self) -> Option<&str> {
+        match &self.0 {
+            Credentials::Plain(account) | Credentials::Scram(_, account, _) => {
+                (!account.is_token).then_some(account.user.as_str())
+            }
+            Credentials::OAuth(_) | Credentials::Kerberos(_) => None,
+        }
+    }
+
     pub(crate) fn has_delegation_token(&self) -> bool {
         matches!(&self.0, Credentials::Scram(_, account, _) if account.is_token)
     }

@@ -113,3 +113,43 @@ fn a_range_is_written_unchanged_for_any_chunk_layout() {
         }
     }
 }
+
+const MIB: usize = 1 << 20;
+
+#[test]
+fn resizes_back_and_forth_leave_no_page_pinned_by_a_few_chunks() {
+    let cache = TailCache::new(64 * MIB);
+    let mut chunks = Vec::new();
+    for round in 0..30_u8 {
+        let batch = vec![round; 100_000];
+        chunks.push(cache.insert(None, BASE, 1_000, &batch, CHUNK_BYTES_MAX));
+        cache.resize([8 * MIB, 64 * MIB][usize::from(round % 2)]);
+    }
+    let used_bytes = cache.used_bytes();
+    let shared = chunks[0].share(1_000..101_000).unwrap();
+    cache.trim();
+    assert_eq!(cache.pool.resident_bytes(), 6 * MIB, "one page is shared");
+    assert!(shared[..] == [0; 100_000]);
+    drop(shared);
+    assert_eq!(cache.pool.resident_bytes(), 4 * MIB);
+    assert_eq!(cache.used_bytes(), used_bytes);
+    for (round, chunk) in (0..).zip(&chunks) {
+        assert!(chunk.push(BASE, 101_000, &[round; 500]));
+        assert!(chunk.bytes(1_000..101_500).unwrap() == vec![round; 100_500]);
+    }
+}
+
+#[test]
+fn a_resize_copies_nothing_from_full_pages() {
+    let cache = TailCache::new(64 * MIB);
+    let chunks = Vec::from_iter((0..17).map(|_| insert(&cache, MIB / 4)));
+    let address = |chunk: &Rc<Chunk>| chunk.look(0..1, <[u8]>::as_ptr);
+    let before = Vec::from_iter(chunks.iter().map(address));
+    cache.resize(32 * MIB);
+    cache.trim();
+    cache.trim();
+    let after = Vec::from_iter(chunks.iter().map(address));
+    assert_eq!(before[..16], after[..16]);
+    assert_ne!(before[16], after[16]);
+    assert_eq!(cache.pool.resident_bytes(), 6 * MIB);
+}

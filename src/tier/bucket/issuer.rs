@@ -10,6 +10,7 @@ use object_store::client::{
 };
 use serde_json::{Value, json};
 
+use super::limits::ResponseLimit;
 use super::transport::{Transport, rejected};
 use ringmain_config::tier::RemoteConfig;
 
@@ -55,6 +56,7 @@ impl Issuer {
         let target = request.uri().path_and_query().map_or("/", |it| it.as_str());
         let url = format!("{}{target}", self.origin).parse();
         *request.uri_mut() = url.map_err(|_| rejected("the issuer's URL is malformed"))?;
+        request.extensions_mut().insert(ResponseLimit::Token);
         let response = self.transport.call(request).await?;
         if !response.status().is_success() {
             return Ok(response);

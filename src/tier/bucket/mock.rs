@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::thread::{sleep, spawn};
 use std::time::Duration;
@@ -205,6 +206,31 @@ fn serve(mut stream: &TcpStream, respond: impl FnOnce(&str) -> (u16, String)) ->
         sleep(pause);
     }
     Ok(())
+}
+
+/// An HTTP server that responds to each request with this status and these headers, and then sends bytes until the client
+/// closes the connection. Also returns the most bytes that one connection has taken.
+pub fn endless(status_and_headers: &'static str) -> (String, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let most = Arc::new(AtomicUsize::new(0));
+    let sent_max = Arc::clone(&most);
+    spawn(move || {
+        for mut stream in listener.incoming().map_while(Result::ok) {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            lines.take_while(|it| !it.is_empty()).for_each(drop);
+            let _ = write!(
+                stream,
+                "HTTP/1.1 {status_and_headers}\r\nconnection: close\r\n\r\n"
+            );
+            let piece = vec![b' '; 64 << 10];
+            // The end only keeps a failing test from exhausting the memory.
+            for count in (1..4096).take_while(|_| stream.write_all(&piece).is_ok()) {
+                sent_max.fetch_max(count * piece.len(), SeqCst);
+            }
+        }
+    });
+    (url, most)
 }
 
 fn part_number(head: &str) -> Option<usize> {

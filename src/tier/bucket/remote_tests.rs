@@ -10,7 +10,7 @@ use futures_lite::future::block_on;
 
 use super::Bucket;
 use super::mock::Service::{self, Azure, Google, S3};
-use super::mock::{KEYS, SILENCE, batch, count, mock, refusal, stored, token, upload};
+use super::mock::{KEYS, SILENCE, batch, count, endless, mock, refusal, stored, token, upload};
 use super::upload::PART_BYTES;
 use crate::inspect::{Listing, newest_manifest};
 use crate::store::{Store, StoreError};
@@ -316,4 +316,53 @@ fn an_error_that_quotes_the_request_has_no_secret() {
         error.contains("[hidden]") && !error.contains(secret),
         "{error}"
     );
+}
+
+#[test]
+fn an_endless_response_is_refused_at_its_limit() {
+    type Request = fn(&Bucket) -> Result<(), StoreError>;
+    let requests: [(Request, usize); 5] = [
+        (|it| read(it, "a", None).map(drop), 32 << 20),
+        (|it| read(it, "a", Some(10..110)).map(drop), 100),
+        (|it| block_on(it.list("t".to_owned())).map(drop), 16 << 20),
+        (
+            |it| block_on(it.put("a".to_owned(), Bytes::new())),
+            16 << 20,
+        ),
+        (|it| block_on(it.delete(vec!["a".to_owned()])), 16 << 20),
+    ];
+    for (head, is_announced) in [
+        ("200 OK", false),
+        ("200 OK\r\ncontent-length: 1099511627776", true),
+    ] {
+        for (request, limit) in requests {
+            let (url, sent) = endless(head);
+            let error = request(&store(&url, "")).unwrap_err().to_string();
+            assert!(
+                error.contains(&format!("limit of {limit} bytes")),
+                "{error}"
+            );
+            // Socket buffers take some more.
+            let expected = if is_announced { 0 } else { limit } + (48 << 20);
+            assert!(sent.load(SeqCst) < expected, "{head} {limit}");
+        }
+    }
+}
+
+#[test]
+fn an_endless_error_is_cut_short() {
+    let (url, sent) = endless("400 Bad Request");
+    let error = read(&store(&url, ""), "a", None).unwrap_err().to_string();
+    assert!(error.contains("400 Bad Request"), "{error}");
+    assert!(sent.load(SeqCst) < 48 << 20);
+}
+
+#[test]
+fn an_endless_listing_is_refused() {
+    let key = format!("t/{}", "k".repeat(1 << 20));
+    let (url, heads) = mock(move |_, number| page(&key, &format!("page{number}")));
+    let listed = block_on(store(&url, "").list("t".to_owned()));
+    let error = listed.map(drop).unwrap_err().to_string();
+    assert!(error.contains("the listing exceeds"), "{error}");
+    assert_eq!(count(&heads, "GET"), 32);
 }

@@ -16,9 +16,11 @@ use object_store::client::{
 };
 use reqwest::{Body, Certificate, Method, NoProxy, Proxy, header, redirect};
 use ringmain_config::endpoint::is_loopback;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
 use super::concurrency::{Limiter, Signal};
+use super::limits::ResponseLimit;
 use super::pacing::Pacer;
 use super::redaction::Secrets;
 use super::{REQUESTS_MAX, azure};
@@ -28,10 +30,10 @@ use ringmain_config::tier::RemoteConfig;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// A request's body reports progress in steps of this size. A body of at most this size never waits behind uploads.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The most that is preallocated for a response based on its `Content-Length`.
-const RESERVED_BYTES_MAX: u64 = 64 << 20;
-/// The rest of an error's body is not read.
-const ERROR_BYTES_MAX: usize = 1 << 20;
+/// A response up to this size needs no permit from [`LARGE_BYTES_MAX`]. The rest of an error's body is not read.
+const SMALL_BYTES_MAX: usize = 256 << 10;
+/// The memory for all larger responses in progress, except ranges. A response beyond this size is read alone.
+const LARGE_BYTES_MAX: u32 = 32 << 20;
 const UPLOADS_AT_FIRST: usize = 4;
 /// Above 1, so that one hanging object does not hold up all consumers.
 const DOWNLOADS_MIN: usize = 4;
@@ -45,6 +47,8 @@ pub(super) struct Transport {
     pacer: Option<Arc<Pacer>>,
     uploads: Arc<Limiter>,
     downloads: Arc<Limiter>,
+    /// One permit for each byte of [`LARGE_BYTES_MAX`].
+    large_responses: Arc<Semaphore>,
 }
 
 impl HttpConnector for Transport {
@@ -87,6 +91,7 @@ impl Transport {
             silence_max: config.request_timeout,
             uploads: Arc::new(Limiter::new(1, UPLOADS_AT_FIRST)),
             downloads: Arc::new(Limiter::new(DOWNLOADS_MIN, REQUESTS_MAX)),
+            large_responses: Arc::new(Semaphore::new(LARGE_BYTES_MAX as usize)),
         })
     }
 
@@ -133,20 +138,17 @@ impl Transport {
             .is_some_and(|it| it.contains("comp=batch"));
         let batch = request.body().as_bytes().filter(|_| is_batch).cloned();
         let (head, body) = request.into_parts();
+        let limit: ResponseLimit = head.extensions.get().copied().unwrap_or_default();
         let body = watched(body, Arc::clone(watchdog)).await?;
         let request = self.http.request(head.method, head.uri.to_string());
         let sent = request.headers(head.headers).body(body).send();
         let mut received = sent.await.map_err(broken)?;
         watchdog.note_received();
-        let length = received.content_length().unwrap_or(0);
-        let mut bytes = Vec::<u8>::with_capacity(length.min(RESERVED_BYTES_MAX) as usize);
         let is_success = received.status().is_success();
-        while (is_success || bytes.len() < ERROR_BYTES_MAX)
-            && let Some(chunk) = received.chunk().await.map_err(broken)?
-        {
-            watchdog.note_received();
-            bytes.extend_from_slice(&chunk);
-        }
+        let mut bytes = match is_success {
+            true => self.read_body(&mut received, limit, watchdog).await?,
+            false => read_error(&mut received, watchdog).await?,
+        };
         // A batch succeeds even if its parts fail.
         if !is_success || is_batch {
             bytes = secrets.hide(&bytes);
@@ -161,6 +163,50 @@ impl Transport {
         *response.headers_mut() = std::mem::take(received.headers_mut());
         Ok(response)
     }
+
+    /// Fails before it reads the body if the announced length exceeds the limit, and otherwise as soon as the body does.
+    async fn read_body(
+        &self,
+        received: &mut reqwest::Response,
+        limit: ResponseLimit,
+        watchdog: &Watchdog,
+    ) -> Result<Vec<u8>, HttpError> {
+        let check = |bytes: u64| limit.check(bytes).map_err(|it| rejected(&it.to_string()));
+        let announced = received.content_length();
+        check(announced.unwrap_or(0))?;
+        let (mut bytes, mut permit) = (Vec::<u8>::new(), None);
+        while let Some(chunk) = received.chunk().await.map_err(broken)? {
+            watchdog.note_received();
+            let length = (bytes.len() + chunk.len()) as u64;
+            check(length)?;
+            let known_length = announced.unwrap_or(length);
+            if known_length > SMALL_BYTES_MAX as u64
+                && permit.is_none()
+                && !matches!(limit, ResponseLimit::Range(_))
+            {
+                // One acquisition for each response, so that two responses cannot wait for each other.
+                let wanted = announced.unwrap_or(u64::MAX).min(LARGE_BYTES_MAX.into());
+                permit = Some(self.large_responses.acquire_many(wanted as u32).await);
+            }
+            bytes.reserve((known_length as usize).saturating_sub(bytes.len()));
+            bytes.extend_from_slice(&chunk);
+        }
+        Ok(bytes)
+    }
+}
+
+async fn read_error(
+    received: &mut reqwest::Response,
+    watchdog: &Watchdog,
+) -> Result<Vec<u8>, HttpError> {
+    let mut bytes = Vec::new();
+    while bytes.len() < SMALL_BYTES_MAX
+        && let Some(chunk) = received.chunk().await.map_err(broken)?
+    {
+        watchdog.note_received();
+        bytes.extend_from_slice(&chunk);
+    }
+    Ok(bytes)
 }
 
 /// A body that notifies the watchdog when the connection takes a chunk. Nothing is copied.

@@ -250,7 +250,14 @@ fn credentials_go_unencrypted_to_another_host_only_with_consent() {
         (registry, "http://0.0.0.0", inherit, false),
         (registry, "0.0.0.0", &format!("{inherit}\n{consent}"), true),
         (registry, "0.0.0.0", own, false),
-        (registry, "http://0.0.0.0", own, true),
+        (registry, "http://0.0.0.0", own, false),
+        (registry, "http://127.0.0.1", own, true),
+        (
+            registry,
+            "http://0.0.0.0",
+            &format!("{own}\n{consent}"),
+            true,
+        ),
     ] {
         let mock = Mock::start("Ringmain");
         let properties = format!("security.protocol=SASL_PLAINTEXT\n{SASL}\n{extra}");

@@ -49,7 +49,7 @@ fn start() -> Served {
 
 /// Returns the whole response, head and body.
 async fn get_body(served: &Served, path: &str) -> String {
-    let request = format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
     send(served, request).await
 }
 
@@ -63,6 +63,16 @@ async fn send(served: &Served, request: String) -> String {
         answer
     });
     answer.await.unwrap()
+}
+
+#[tokio::test]
+async fn a_foreign_host_learns_that_the_node_is_not_ready_but_not_why() {
+    let served = start();
+    for (host, is_shown) in [("host: other.example\r\n", false), ("", true)] {
+        let response = send(&served, format!("GET /readyz HTTP/1.0\r\n{host}\r\n")).await;
+        assert!(response.contains(" 503 "), "{response}");
+        assert_eq!(response.contains("is starting"), is_shown, "{response}");
+    }
 }
 
 #[tokio::test]
@@ -179,7 +189,7 @@ async fn a_permit_to_stop_is_refused_to_proxies_web_pages_and_wrong_bodies() {
         ("accept: */*", valid, 404, "knows no node 7"),
     ] {
         let request = format!(
-            "POST /v1/stop-permit HTTP/1.1\r\nhost: test\r\nconnection: close\r\n{header}\r\n\
+            "POST /v1/stop-permit HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{header}\r\n\
              content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
             body.len()
         );

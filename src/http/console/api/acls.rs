@@ -1,5 +1,7 @@
 //! Lists, adds and removes ACLs.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::check_text;
@@ -9,6 +11,7 @@ use crate::console::{ApiError, Json, Need, Query, Session};
 use ringmain_base::compact::SortCompact;
 use ringmain_client::responses::Status;
 use ringmain_client::{Client, ClientError, Cluster};
+use ringmain_security::acl::lockout::Lockout;
 use ringmain_security::acl::validation::{
     check_name, check_new_host, check_operations, java_form, parse_new_principal,
 };
@@ -125,24 +128,18 @@ async fn change(
     session.kafka(need, change).await
 }
 
-/// Applies the change to a copy of this node's ACLs.
+/// Judges the change by this node's ACLs.
 fn preview(session: &Session, acls: Vec<Acl>, should_exist: bool) -> Changed {
-    let (mut after, mut unchanged) = (session.acls().clone(), 0);
-    for acl in &acls {
-        unchanged += usize::from(after.contains(acl) == should_exist);
-        match should_exist {
-            true => after.insert(acl),
-            false => after.remove(acl),
-        };
-    }
-    let administers = |acls| session.is_administrator(&session.user().principal, acls);
-    let lockout = (administers(session.acls()) && !administers(&after)).then_some(
-        "this takes away your own permission Alter on the cluster; only another administrator or a super user can undo it",
-    );
+    let mut seen = BTreeSet::new();
+    let unchanged = acls
+        .iter()
+        .filter(|it| !seen.insert(*it) || session.acls().contains(it) == should_exist)
+        .count();
+    let lockouts = session.administrator().changing_acls(&acls, should_exist);
     Changed {
         acls,
         unchanged,
-        warnings: Vec::from_iter(lockout),
+        warnings: lockouts.into_iter().map(Lockout::warning).collect(),
     }
 }
 

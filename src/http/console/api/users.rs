@@ -9,6 +9,7 @@ use super::sorting::{Field, Key};
 use crate::console::{ApiError, Json, Need, Query, Session};
 use ringmain_client::users::Credentials;
 use ringmain_client::{ClientError, Cluster};
+use ringmain_security::acl::lockout::Lockout;
 use ringmain_security::acl::validation::check_edges;
 use ringmain_security::audit::shorten;
 use ringmain_security::sasl::credential::{ITERATIONS, ScramMechanism};
@@ -186,20 +187,10 @@ fn lockout_warnings(
     cluster: &mut Cluster,
     name: &str,
 ) -> Result<Vec<&'static str>, ClientError> {
-    if session.user().principal.strip_prefix("User:") != Some(name) {
-        return Ok(Vec::new());
-    }
-    let mut warnings =
-        vec!["this is your own user: once it is deleted, you cannot log in with its password"];
-    let is_administrator =
-        |user: &str| session.is_administrator(&format!("User:{user}"), session.acls());
     let users = cluster.with_retries(|it| it.home().users(None))?;
-    if is_administrator(name) && !users.keys().any(|it| it != name && is_administrator(it)) {
-        warnings.push(
-            "it is the only SCRAM user that may manage users and ACLs; unless an administrator logs in another way, create a second one first",
-        );
-    }
-    Ok(warnings)
+    let users = Vec::from_iter(users.keys().map(String::as_str));
+    let lockouts = session.administrator().deleting_user(name, &users);
+    Ok(lockouts.into_iter().map(Lockout::warning).collect())
 }
 
 fn find(cluster: &mut Cluster, name: &str) -> Result<Option<Credentials>, ClientError> {

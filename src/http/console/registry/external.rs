@@ -25,7 +25,7 @@ pub(super) struct ExternalRegistry {
 }
 
 impl ExternalRegistry {
-    pub fn new(settings: &ExternalRegistryConfig) -> Result<Self, String> {
+    pub fn new(settings: &ExternalRegistryConfig, response_bytes_max: u64) -> Result<Self, String> {
         let client = |registry_timeout: RegistryTimeout| {
             let authorization = settings.user_info.as_ref().map(|it| -> Authorization {
                 let header = format!("Basic {}", STANDARD.encode(it));
@@ -37,6 +37,7 @@ impl ExternalRegistry {
                 authorization,
                 registry_timeout.time_max(),
             )
+            .map(|it| it.with_responses_up_to(response_bytes_max))
             .map(|it| RegistryClient(Arc::new(AsNode(it))))
         };
         Ok(Self {

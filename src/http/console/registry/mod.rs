@@ -63,7 +63,9 @@ impl Registry {
         let kind = match (own, config.external_schema_registry()) {
             (Some(own), _) => Kind::Own(own),
             (None, Some(settings)) => {
-                let external = ExternalRegistry::new(&settings)
+                // The responses of all concurrent calls together are no larger than the budget of requests.
+                let response_bytes_max = config.http_budgets().requests / super::session::CALLS_MAX;
+                let external = ExternalRegistry::new(&settings, response_bytes_max as u64)
                     .map_err(|it| format!("cannot use `{CONSOLE_URL}`: {it}"))?;
                 Kind::External(Arc::new(external))
             }

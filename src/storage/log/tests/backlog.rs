@@ -391,6 +391,25 @@ fn retention_frees_files_without_write_back_and_a_neighbour_pins_them_only_for_a
 }
 
 #[test]
+fn a_stored_backlog_beyond_the_memory_of_the_index_is_readable_and_grows_no_further() {
+    let disk = SimDisk::new(1);
+    live(&disk, 3, async |node| {
+        load(node, 100).await;
+        let before = usage(node);
+        assert!(before.files > 2, "{before:?}");
+        let setup = BacklogSetup {
+            index_bytes_max: 1,
+            ..BacklogSetup::SIMULATED
+        };
+        node.storage(0).backlog.start(setup, 0);
+        load(node, 100).await;
+        // One file may have been prepared already.
+        assert!(usage(node).files <= before.files + 1);
+        check(node).await;
+    });
+}
+
+#[test]
 fn a_backlog_of_which_much_has_expired_is_freed_under_load_without_the_timeout() {
     let disk = SimDisk::new(1);
     live(&disk, 3, async |node| {

@@ -42,7 +42,7 @@ fn live_on<T>(
 ) -> T {
     let sizes = Sizes {
         commit_log_bytes,
-        backlog: BacklogSetup::new(u64::MAX, commit_log_bytes, 1, |_| Ok(())),
+        backlog: BacklogSetup::new(u64::MAX, u64::MAX, commit_log_bytes, 1, |_| Ok(())),
         open_files: 2_000,
         index_bytes: 16 << 20,
     };
