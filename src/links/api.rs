@@ -211,7 +211,7 @@ pub struct LinkStatus {
     /// The patterns of `--exclude-topic`.
     #[serde(default)]
     pub excluded_topics: Vec<String>,
-    /// `None` from a node of 0.4.0 or earlier.
+    /// `None` from a node of 0.4.0 or earlier, and for a caller that may not describe all topics and groups.
     #[serde(default)]
     pub scope: Option<Scope>,
     /// The earliest stage among the link's topics.
@@ -262,6 +262,9 @@ pub struct Verified {
     pub until: i64,
     pub next: Option<i64>,
     pub source_end: i64,
+    /// The source's first offset, which is below `from` if this side has deleted more. `None` from a node of 0.5.0 or earlier.
+    #[serde(default)]
+    pub source_start: Option<i64>,
     #[serde(flatten)]
     pub tally: Tally,
     pub difference: Option<String>,

@@ -10,7 +10,7 @@
 //! | one fetcher for each of those leaders | [`fetcher`] | Fetches, checks (also for missed [`tombstones`]), and hands the batches to the shards |
 //! | sync, active on one node | [`sync`] | Follows [`topics`] with their [`settings`], [`groups`] and [`security`]; stores the [`catch_up`] time; completes [`draining`] |
 //!
-//! [`requests`] serves the [`api`] of the commands and the console, with [`report`] (and its [`formats`]), [`status`] and [`verify`].
+//! [`requests`] serves the [`api`] of the commands and the console, with [`report`] (and its [`formats`]), [`status`] (and its [`visibility`]) and [`verify`].
 //!
 //! Deliberately absent: any request that changes the source, and the rules, which are in `partition::mirror` and
 //! `cluster::controller::links`.
@@ -37,6 +37,7 @@ mod sync;
 mod tombstones;
 mod topics;
 mod verify;
+mod visibility;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -11,6 +11,7 @@ use tokio::task::spawn_blocking;
 use super::api::{Changes, LinkStatus, Note, Report, Request, Verified, explain_unmirrored};
 use super::source::{Access, ConnectError, Source};
 use super::topics::{Matcher, Survey};
+use super::visibility::Viewer;
 use super::{Mirrors, report, security, status, verify};
 use ringmain_base::text::shortened;
 use ringmain_cluster::ControllerError;
@@ -87,7 +88,14 @@ impl Mirrors {
         }
         let mut adds_security = false;
         let (name, verb, command) = match request {
-            Request::Status { name } => return self.status(name.as_deref()).map(Response::Status),
+            Request::Status { name } => {
+                let mut links = self.status(name.as_deref())?;
+                // Alter allows granting oneself any right, and the commands that change a link need all of its names.
+                if !call.may_alter {
+                    self.hide_names(caller, &mut links);
+                }
+                return Ok(Response::Status(links));
+            }
             Request::Unmirrored { name } => {
                 return self.unmirrored(&name).map(Response::Unmirrored);
             }
@@ -209,6 +217,20 @@ impl Mirrors {
         Ok(wanted
             .filter_map(|(name, _)| status::of_node(&*self.runner(name)?, &image))
             .collect())
+    }
+
+    fn hide_names(&self, caller: Caller<'_>, links: &mut [LinkStatus]) {
+        if let Some(security) = self.host.state.security()
+            && let Some(authorizer) = security.authorizer()
+        {
+            let acls = security.image().acls;
+            let viewer = Viewer {
+                authorizer,
+                acls: &acls,
+                caller,
+            };
+            links.iter_mut().for_each(|it| viewer.restrict(it));
+        }
     }
 
     fn source(&self, spec: &LinkSpec, cluster_id: Option<&str>) -> Result<Source, LinkError> {

@@ -1,6 +1,6 @@
 //! Finds the source's topics that a link copies.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::api::Note;
 use super::settings::source_topic;
@@ -8,6 +8,7 @@ use super::source::{Source, explain, refusal};
 use super::{LinkHost, tombstones};
 use ringmain_base::TimestampMs;
 use ringmain_base::text::shortened;
+use ringmain_client::configs::DescribedConfig;
 use ringmain_client::{ClusterInfo, TopicInfo};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::controller::links::LinkCommand;
@@ -18,10 +19,13 @@ use ringmain_cluster::links::{Link, NameFilter, Phase};
 use ringmain_protocol::pattern::{Pattern, Subject};
 
 pub(super) const TOPICS_PER_REQUEST: usize = 500;
-/// A topic's settings take over a kilobyte. So each periodic survey reads the settings of only a few mirrors, and
+/// A topic's settings take over a kilobyte. So each periodic survey reads all settings of only a few mirrors, and
 /// covers all mirrors within this many surveys.
 const SURVEYS_PER_ROTATION: usize = 24;
 const TOPICS_PER_SURVEY_MIN: usize = 16;
+/// Each survey reads these settings of all mirrors. After a failover, a stale value would delete records that the source
+/// was meant to keep.
+const RETENTION_SETTINGS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 /// Kafka's system topics, in addition to those that it marks as internal.
 const INTERNAL_TOPICS: [&str; 5] = [
     "__cluster_metadata",
@@ -68,12 +72,26 @@ impl Matcher {
     }
 }
 
-/// The topics whose mirrors had the source's settings when those were last read, oldest first, with the notes on them.
+/// The topics whose mirrors had the source's settings when those were last read, oldest first.
 ///
 /// Compacted topics are never included: a mirror compacts by its own settings, so stale settings would remove records
-/// that the source keeps. A mirror's retention has no effect before the promotion.
+/// that the source keeps.
 #[derive(Default)]
-pub(super) struct CheckedTopics(VecDeque<(String, Vec<Note>)>);
+pub(super) struct CheckedTopics(VecDeque<CheckedTopic>);
+
+#[derive(Default)]
+struct CheckedTopic {
+    name: String,
+    notes: Vec<Note>,
+    retention: Retention,
+}
+
+/// The values of [`RETENTION_SETTINGS`].
+type Retention = [Option<String>; RETENTION_SETTINGS.len()];
+
+fn retention_of(configs: &[DescribedConfig]) -> Retention {
+    RETENTION_SETTINGS.map(|name| configs.iter().find(|it| it.name == name)?.value.clone())
+}
 
 impl CheckedTopics {
     /// Removes the topics whose settings should be read again.
@@ -83,6 +101,24 @@ impl CheckedTopics {
             .div_ceil(SURVEYS_PER_ROTATION)
             .max(TOPICS_PER_SURVEY_MIN);
         self.0.drain(..due.min(count));
+    }
+
+    /// Removes the topics whose retention has changed at the source, or cannot be read.
+    fn expire_changed(&mut self, source: &mut Source) -> Result<(), String> {
+        let mut unchanged = BTreeSet::new();
+        for topics in self.0.make_contiguous().chunks(TOPICS_PER_REQUEST) {
+            let known = BTreeMap::from_iter(topics.iter().map(|it| (&*it.name, &it.retention)));
+            let names = Vec::from_iter(known.keys().copied());
+            let keys = Some(&RETENTION_SETTINGS[..]);
+            let described = source.try_call_any(|it| it.describe_topics_configs(&names, keys))?;
+            for (topic, configs) in described.map_err(explain)? {
+                if configs.is_ok_and(|it| known.get(&*topic) == Some(&&retention_of(&it))) {
+                    unchanged.insert(topic);
+                }
+            }
+        }
+        self.0.retain(|it| unchanged.contains(&it.name));
+        Ok(())
     }
 }
 
@@ -104,7 +140,7 @@ impl Survey {
         Self::take_after(&mut CheckedTopics::default(), source, host, name, link)
     }
 
-    /// Reads the settings of only the oldest `checked` topics again.
+    /// Of the `checked` topics, reads all settings again only for the oldest, and for those with a new retention.
     pub fn take_after(
         checked: &mut CheckedTopics,
         source: &mut Source,
@@ -131,13 +167,14 @@ impl Survey {
             }
         }
         checked.expire();
-        checked.0.retain(|(topic, _)| {
+        checked.0.retain(|CheckedTopic { name: topic, .. }| {
             let theirs = wanted.get(topic.as_str());
             theirs.is_some_and(|it| it.partitions.len() <= mirrored_partitions(&image, topic))
         });
-        for (topic, known) in &checked.0 {
-            wanted.remove(topic.as_str());
-            notes.extend_from_slice(known);
+        checked.expire_changed(source)?;
+        for topic in &checked.0 {
+            wanted.remove(topic.name.as_str());
+            notes.extend_from_slice(&topic.notes);
         }
         let (names, mut topics): (Vec<&str>, _) = (wanted.keys().copied().collect(), Vec::new());
         for names in names.chunks(TOPICS_PER_REQUEST) {
@@ -147,11 +184,14 @@ impl Survey {
                     (Some(topic), Ok(configs)) => {
                         let first_note = notes.len();
                         let is_compacted = tombstones::retention_ms(&configs).is_some();
+                        let retention = retention_of(&configs);
                         let topic = source_topic(topic, configs, &defaults, &mut notes);
                         if !is_compacted && is_followed(&image, &topic) {
-                            checked
-                                .0
-                                .push_back((topic.name.clone(), notes[first_note..].to_vec()));
+                            checked.0.push_back(CheckedTopic {
+                                name: topic.name.clone(),
+                                notes: notes[first_note..].to_vec(),
+                                retention,
+                            });
                         }
                         topics.push(topic);
                     }
@@ -267,10 +307,13 @@ mod tests {
     #[test]
     fn a_survey_reads_the_settings_of_the_topics_that_were_checked_longest_ago() {
         for (count, expected) in [(3_usize, 3), (100, 16), (500, 21), (24_000, 1000)] {
-            let topics = (0..count).map(|it| (it.to_string(), Vec::new()));
+            let topics = (0..count).map(|it| CheckedTopic {
+                name: it.to_string(),
+                ..CheckedTopic::default()
+            });
             let mut checked = CheckedTopics(topics.collect());
             checked.expire();
-            let kept = checked.0.into_iter().map(|it| it.0);
+            let kept = checked.0.into_iter().map(|it| it.name);
             assert!(
                 kept.eq((expected..count).map(|it| it.to_string())),
                 "{count}"

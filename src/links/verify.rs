@@ -27,6 +27,9 @@ use ringmain_storage::log_manager::PartitionKey;
 const TIME_MAX: Duration = Duration::from_secs(2);
 const EMPTY_FETCHES_MAX: u32 = 20;
 const READ_BYTES: usize = 2 << 20;
+/// How long one read waits for this cluster's object store, and how often it looks for the result.
+const LOAD_WAIT_MAX: Duration = Duration::from_secs(30);
+const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Continues comparing the partitions, in order. An error does not mean that the data differs.
 pub(super) fn step(
@@ -133,7 +136,23 @@ impl Sides<'_> {
         (verified.from, verified.next) = (start, Some(start));
         verified.until = self.sealed_at.unwrap_or(end).0;
         verified.source_end = self.source_offset(LATEST)?;
+        verified.source_start = Some(self.source_offset(EARLIEST)?);
         Ok(())
+    }
+
+    /// Reads our batches from either tier.
+    fn read_ours(&self, from: i64) -> Result<Bytes, String> {
+        let deadline = Instant::now() + LOAD_WAIT_MAX;
+        while Instant::now() < deadline {
+            let read = self.host.shards.read(self.key, Offset(from), READ_BYTES);
+            match read.map_err(|it| it.to_string())? {
+                Some(batches) => return Ok(batches),
+                None => std::thread::sleep(LOAD_POLL_INTERVAL),
+            }
+        }
+        Err(format!(
+            "the object store has not returned offset {from}; see `ringmain tier status`"
+        ))
     }
 
     fn compare_next(&mut self, verified: &mut Verified) -> Result<(), String> {
@@ -168,7 +187,7 @@ impl Sides<'_> {
                 ));
             }
         };
-        let ours = self.host.shards.read(self.key, Offset(from), READ_BYTES);
+        let ours = self.read_ours(from);
         if theirs.error_code != 0 || ours.is_err() {
             let (start, _) = self.range()?;
             if start > from {
@@ -180,7 +199,7 @@ impl Sides<'_> {
                 return Err(refusal(theirs.error_code));
             }
         }
-        let ours = ours.map_err(|it| it.to_string())?;
+        let ours = ours?;
         let batches = theirs.batches.freeze();
         // Exclude a failover's abort markers, unless the source was itself failed over and has them too. Ours are then
         // copies.

@@ -201,6 +201,12 @@ impl CredentialSet {
         self.has_initial_users
     }
 
+    /// Whether the principal, such as `User:alice`, is a user with a credential for any mechanism.
+    pub fn has_principal(&self, principal: &str) -> bool {
+        let user = principal.strip_prefix("User:");
+        user.is_some_and(|it| self.users.get(it).is_some())
+    }
+
     /// The users that have a credential, sorted.
     pub fn users(&self) -> impl Iterator<Item = &str> {
         self.users.iter().map(|(user, _)| &**user)

@@ -9,7 +9,7 @@ use ringmain_base::log::{info, warn};
 use rustls::CommonState;
 
 use super::delegation::TokenAuthority;
-use super::sasl::{CredentialLookup, Mechanism, SaslClient, SaslServer};
+use super::sasl::{ActiveUser, ActiveUsers, CredentialLookup, Mechanism, SaslClient, SaslServer};
 use super::tls::{self, ClientTls, ServerTls};
 use super::{ANONYMOUS, FetchFailure, SecurityError};
 use ringmain_base::sync::lock;
@@ -28,6 +28,7 @@ pub struct ListenerSecurity {
     /// For a listener that other nodes dial: the setting that names their SASL mechanism.
     peer_mechanism_key: Option<&'static str>,
     credentials: CredentialLookup,
+    users: Arc<ActiveUsers>,
     /// `None` if the listener accepts no delegation tokens.
     tokens: Option<Arc<TokenAuthority>>,
     current: RwLock<Arc<Loaded>>,
@@ -64,6 +65,7 @@ impl ListenerSecurity {
         name: &str,
         peer_mechanism_key: Option<&'static str>,
         credentials: CredentialLookup,
+        users: Arc<ActiveUsers>,
         tokens: Option<Arc<TokenAuthority>>,
         problems: &mut Vec<SecurityError>,
     ) -> Self {
@@ -72,6 +74,7 @@ impl ListenerSecurity {
             protocol: security_protocol(settings, name),
             peer_mechanism_key,
             credentials,
+            users,
             tokens,
             ..Self::plaintext()
         };
@@ -116,10 +119,16 @@ impl ListenerSecurity {
             protocol: SecurityProtocol::Plaintext,
             peer_mechanism_key: None,
             credentials: Arc::new(|_, _| None),
+            users: Arc::default(),
             tokens: None,
             current: RwLock::new(Arc::new(nothing)),
             last_failures: Mutex::default(),
         }
+    }
+
+    /// For a session that has just logged in with this user's SCRAM password.
+    pub fn active_user(&self, name: &str) -> ActiveUser {
+        self.users.activate(name, &self.credentials)
     }
 
     pub fn name(&self) -> &str {
@@ -364,8 +373,15 @@ mod tests {
         let dynamic = [("sasl.enabled.mechanisms".into(), "OAUTHBEARER".into())];
         stored.dynamic_broker_entries = dynamic.into();
         let (lookup, mut problems) = (Arc::new(|_: &str, _| None), Vec::new());
-        let listener =
-            ListenerSecurity::load(&stored, "SASL_SSL", None, lookup, None, &mut problems);
+        let listener = ListenerSecurity::load(
+            &stored,
+            "SASL_SSL",
+            None,
+            lookup,
+            Arc::default(),
+            None,
+            &mut problems,
+        );
         assert_eq!(problems, []);
         let admits = || {
             let sasl = listener.current().sasl.clone().unwrap();
@@ -386,6 +402,7 @@ mod tests {
             "SASL_SSL",
             None,
             Arc::new(|_, _| None),
+            Arc::default(),
             None,
             &mut problems,
         );

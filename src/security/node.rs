@@ -20,7 +20,7 @@ use super::quota::buckets::QuotaBuckets;
 use super::sasl::credential::{
     ScramCredential, ScramMechanism, UserCredential, parse_initial_users,
 };
-use super::sasl::{CredentialLookup, set_replay_cache_dir};
+use super::sasl::{ActiveUsers, CredentialLookup, set_replay_cache_dir};
 use super::{ANONYMOUS, FetchFailure, SecurityError, audit};
 use ringmain_base::sync::lock;
 use ringmain_config::secrets::HIDDEN;
@@ -41,6 +41,7 @@ pub struct NodeSecurity {
     has_anonymous_peers: bool,
     is_voter: AtomicBool,
     initial_users: Arc<[UserCredential]>,
+    active_users: Arc<ActiveUsers>,
     tokens: Option<Arc<TokenAuthority>>,
     /// The quorum thread's image, which is never older than the shards'.
     image: Arc<RwLock<SecurityImage>>,
@@ -64,6 +65,7 @@ impl Default for NodeSecurity {
             has_anonymous_peers: false,
             is_voter: AtomicBool::new(false),
             initial_users: Arc::default(),
+            active_users: Arc::default(),
             tokens: None,
             image: Arc::default(),
             is_current: AtomicBool::new(false),
@@ -117,7 +119,7 @@ impl NodeSecurity {
             Some(Err(problem)) => problems.push(problem),
             None => {}
         }
-        let credentials = this.credential_lookup();
+        let (credentials, users) = (this.credential_lookup(), Arc::clone(&this.active_users));
         let mut load = |name: &str, key, tokens| {
             let credentials = Arc::clone(&credentials);
             Arc::new(ListenerSecurity::load(
@@ -125,6 +127,7 @@ impl NodeSecurity {
                 name,
                 key,
                 credentials,
+                Arc::clone(&users),
                 tokens,
                 &mut problems,
             ))
@@ -353,7 +356,11 @@ impl NodeSecurity {
     }
 
     pub fn set_image(&self, image: &SecurityImage) {
+        let former = self.image();
         *self.image.write().unwrap_or_else(PoisonError::into_inner) = image.clone();
+        if !Arc::ptr_eq(&former.credentials, &image.credentials) {
+            self.active_users.follow(&self.credential_lookup());
+        }
         if let Some(authority) = &self.tokens {
             authority.follow(&image.tokens);
         }
@@ -562,7 +569,15 @@ mod tests {
         };
         let (present, mut problems) = (settings("none"), Vec::new());
         let lookup = Arc::new(|_: &str, _| None);
-        let controller = ListenerSecurity::load(&present, "SSL", None, lookup, None, &mut problems);
+        let controller = ListenerSecurity::load(
+            &present,
+            "SSL",
+            None,
+            lookup,
+            Arc::default(),
+            None,
+            &mut problems,
+        );
         assert_eq!(problems, []);
         let security = NodeSecurity {
             controller: Arc::new(controller),

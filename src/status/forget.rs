@@ -21,6 +21,10 @@ pub struct ForgetRequest {
     /// Proceeds even if the disk has the last copy of a partition.
     #[serde(default)]
     pub force: bool,
+    /// Proceeds even if the empty directory is on a file system that has another use. It is left out when false,
+    /// because nodes of 0.5.0 and earlier refuse unknown fields.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_shared_disk: bool,
     #[serde(default)]
     pub dry_run: bool,
 }
@@ -37,6 +41,10 @@ pub struct ForgetPlan {
     pub last_copies: Vec<String>,
     /// Whether the replicas go to an empty directory at the same path, rather than to the node's other disks.
     pub is_replaced: bool,
+    /// `/` or another data directory of the node, if the empty directory is on the same file system. It is then likely
+    /// to be a mount point without its disk.
+    #[serde(default)]
+    pub shared_with: Option<String>,
     /// The free space at the replicas' destination.
     pub free_bytes: u64,
 }
@@ -53,8 +61,21 @@ pub enum ForgetError {
 }
 
 impl ForgetPlan {
-    /// Fails if a last copy would be lost, unless `force` is set.
-    pub fn check(&self, force: bool) -> Result<(), ForgetError> {
+    /// Fails if a last copy would be lost, or if the new disk seems not to be mounted, unless the request allows that.
+    pub fn check(&self, request: &ForgetRequest) -> Result<(), ForgetError> {
+        self.check_last_copies(request.force)?;
+        match &self.shared_with {
+            Some(other) if !request.allow_shared_disk => Err(ForgetError::Refused(format!(
+                "{} is on the same file system as {other}, which the replicas could fill, so nothing was changed. Mount \
+                 the new disk, or remove the empty directory to use the node's other disks. --allow-shared-disk uses \
+                 the directory as it is",
+                self.path
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_last_copies(&self, force: bool) -> Result<(), ForgetError> {
         let count = self.last_copies.len();
         if force || count == 0 {
             return Ok(());

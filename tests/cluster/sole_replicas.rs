@@ -56,7 +56,16 @@ fn fail_a_disk(mut cluster: Cluster) {
     cluster.wait_state(healthy, 1, &[1]);
     wait_leaderless(&cluster, affected);
     let (path, admin) = (second.display(), cluster[1].address(ADMIN_PORT));
-    cluster.run(&format!("disk forget {path} --admin {admin} --force --yes"));
+    // The empty directory is like a mount point whose disk is not mounted.
+    fs::create_dir(&second).unwrap();
+    let forget = format!("disk forget {path} --admin {admin} --force --yes");
+    let refused = cluster.command(&forget).output().unwrap();
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success(), "{said}");
+    assert!(said.contains("Mount the new disk"), "{said}");
+    assert_eq!(fs::read_dir(&second).unwrap().count(), 0);
+    cluster.run(&format!("{forget} --allow-shared-disk"));
+    assert!(second.join("ringmain.json").exists());
     cluster.wait_state(affected, 1, &[1]);
     assert_eq!(cluster.write(affected, "again"), 0);
 }

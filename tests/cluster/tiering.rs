@@ -709,6 +709,8 @@ fn a_tiered_mirror_follows_its_sources_log_start() {
     cluster.run("topic alter t -c remote.storage.enable=true -c local.retention.bytes=1");
     fill(&source, 9);
     wait_local_start(&cluster, 27);
+    let verified = &cluster.json("link verify l")["partitions"][0];
+    assert_eq!([&verified["from"], &verified["records"]], [0, 30]);
     assert_eq!(bases(&read(&cluster[1], 0, 30)), every_batch(0, 30));
     source.run("topic delete-records t --before 18 --yes");
     wait_equal("the log start", 18, || cluster.offset("t", EARLIEST));
@@ -717,6 +719,14 @@ fn a_tiered_mirror_follows_its_sources_log_start() {
     fill(&cluster, 3);
     wait_local_start(&cluster, 36);
     assert_eq!(bases(&read(&cluster[1], 18, 39)), every_batch(18, 39));
+    cluster.run("topic delete-records t --before 22 --yes");
+    let said = cluster.run("link verify l");
+    for part in [
+        "3 batches",
+        "only the source still has them: up to 4 records",
+    ] {
+        assert!(said.contains(part), "{said}");
+    }
 }
 
 #[test]

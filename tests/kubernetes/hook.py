@@ -10,14 +10,22 @@ NEVER = 10**6
 # A refusal takes the command's timeout of 10 s, and the hook sleeps for 1 s.
 ROUND = 11
 # Partitions always need the node. Another one has the permit from `held_from` until `held_until`.
+# The node is not ready from `unready_from` until `unready_until`. Its probe then names `unready_part`.
 STAND_INS = """
 unset SECONDS; SECONDS=0
 sleep() { SECONDS=$((SECONDS + round)); }
 log() { :; }
 stop_if_requested() { :; }
-is_ready() { true; }
+is_unready() { ((unready_from <= SECONDS && SECONDS < unready_until)); }
+probe() {
+  if is_unready; then
+    printf 'HTTP/1.0 503 Service Unavailable\\r\\n\\r\\n%s: a reason\\n' "$unready_part"
+  else
+    printf 'HTTP/1.0 200 OK\\r\\n\\r\\nready\\n'
+  fi
+}
 is_replaced() { false; }
-is_cluster_stopping() { ((is_stopping)); }
+is_cluster_stopping() { ((is_stopping)) || is_unready; }
 ringmain() {
   if [[ $* == *--help* ]]; then
     echo --reserve
@@ -42,6 +50,8 @@ class Case(NamedTuple):
     ends_at: int
     gets_permit: bool = True
     is_cluster_stopping: bool = False
+    unready: tuple[int, int] = (0, 0)
+    unready_part: str = "quorum"
 
 
 CASES = [
@@ -52,6 +62,12 @@ CASES = [
     Case("and one that has run out by 60 s", 200, 900, (200, 250), ends_at=310),
     Case("and none while the cluster stops", 200, 900, (50, 250), ends_at=250, is_cluster_stopping=True),
     Case("a renewal leaves the last 45 s", 200, 100, (50, 150), ends_at=255),
+    Case("a long election does not count", 200, 900, (0, 0), ends_at=310, unready=(0, 110)),
+    Case("nor does a later one", 200, 900, (0, 0), ends_at=310, unready=(187, 297)),
+    Case("and it leaves the last 45 s", 200, 100, (0, 0), ends_at=255, unready=(0, 110)),
+    Case("a lost quorum gets the timeout", 200, 900, (0, 0), 200, gets_permit=False, unready=(0, NEVER)),
+    Case("a starting node gets 15 s", 200, 900, (0, 0), 15, False, unready=(0, NEVER), unready_part="broker"),
+    Case("as does the last one to stop", 200, 900, (0, 0), 70, False, True, unready=(55, NEVER)),
 ]
 
 
@@ -65,7 +81,8 @@ def check() -> None:
     for case in CASES:
         variables = (
             f"FIRST_NODE_ID=1 POD_NAME=pod-0 round={ROUND} held_from={case.held[0]} "
-            f"held_until={case.held[1]} is_stopping={case.is_cluster_stopping:d}"
+            f"held_until={case.held[1]} is_stopping={case.is_cluster_stopping:d} "
+            f"unready_from={case.unready[0]} unready_until={case.unready[1]} unready_part={case.unready_part}"
         )
         arguments = ["pre-stop", str(case.timeout), str(case.quorum_timeout)]
         command = ["bash", "-c", variables + STAND_INS + script, *arguments]

@@ -5,12 +5,13 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use kafka_protocol::messages::CreateDelegationTokenRequest;
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
+use kafka_protocol::messages::{AlterUserScramCredentialsRequest, CreateDelegationTokenRequest};
 use memchr::memmem;
 
 use crate::sasl::{is_served, log_in};
-use crate::support::calls::{create_topic, fetch_request};
-use crate::support::tokens::{SHA_256, SHA_512, Token};
+use crate::support::calls::{create_topic, fetch_request, text};
+use crate::support::tokens::{SHA_256, SHA_512, Token, scram_log_in};
 use crate::support::wire::{Outcome, Wire};
 use crate::support::{Broker, Settings, broker_binary, temp_dir, wait_until};
 
@@ -63,6 +64,70 @@ fn a_revocation_ends_sessions_and_survives_a_kill() {
     let log_in = |token: &Token| token.log_in(&mut broker.wire(), SHA_256).error_code;
     assert_eq!([&kept, &revoked].map(log_in), [0, LOGIN_FAILED]);
     assert!(!revoked.is_listed(&mut as_alice(&broker)));
+}
+
+const SCRAM_USERS: &str = "ringmain.scram.initial.users = 'SCRAM-SHA-256=[name=bob,password=secret];\
+    SCRAM-SHA-512=[name=bob,password=secret];SCRAM-SHA-256=[name=alice,password=secret]'";
+
+fn as_bob(broker: &Broker) -> Wire {
+    let mut wire = broker.wire();
+    let response = scram_log_in(&mut wire, SHA_256, "bob", "secret", "");
+    assert_eq!(response.error_code, 0);
+    wire
+}
+
+/// The mechanism is 1 for SHA-256, and 2 for SHA-512. The initial users may not be stored yet.
+fn delete_credential(wire: &mut Wire, user: &str, mechanism: i8) {
+    let deletion = ScramCredentialDeletion::default()
+        .with_name(text(user))
+        .with_mechanism(mechanism);
+    let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
+    wait_until("the deletion", || {
+        wire.call(0, &request).results[0].error_code == 0
+    });
+}
+
+#[test]
+fn a_deleted_user_is_disconnected_on_a_node_without_tokens() {
+    let (without_secret, _) = CONFIG.rsplit_once('\n').unwrap();
+    let config = format!("{without_secret}\n{SCRAM_USERS}");
+    let broker = Settings::default().config(&config).start();
+    let mut alice = as_alice(&broker);
+    create_topic(&mut alice, "t", 1);
+    let [mut busy, mut parked] = [(); 2].map(|()| as_bob(&broker));
+    let fetch = fetch_request("t", 0, 0)
+        .with_min_bytes(1)
+        .with_max_wait_ms(600_000);
+    parked.send(12, &fetch);
+    broker.wait_parked(1);
+
+    // Alice has logged in with the password from the JAAS entry, and Bob keeps another credential.
+    delete_credential(&mut alice, "alice", 1);
+    delete_credential(&mut alice, "bob", 1);
+    assert!(is_served(&mut busy));
+    delete_credential(&mut busy, "bob", 2);
+    assert!(!is_served(&mut busy));
+    assert_eq!(parked.outcome(), Outcome::Closed);
+    assert!(is_served(&mut alice));
+}
+
+#[test]
+fn a_deleted_user_loses_its_tokens() {
+    let broker = start(SCRAM_USERS);
+    let mut alice = as_alice(&broker);
+    let (kept, revoked) = (
+        Token::create(&mut alice),
+        Token::create(&mut as_bob(&broker)),
+    );
+    let [mut other, mut session] = [&kept, &revoked].map(|it| it.session(broker.wire()));
+    delete_credential(&mut alice, "bob", 1);
+    assert!(is_served(&mut session));
+    delete_credential(&mut alice, "bob", 2);
+    assert!(session.is_closed_within(TIMEOUT));
+    let response = revoked.log_in(&mut broker.wire(), SHA_256);
+    assert_eq!(response.error_code, LOGIN_FAILED);
+    assert!(!revoked.is_listed(&mut alice));
+    assert!(is_served(&mut other));
 }
 
 #[test]

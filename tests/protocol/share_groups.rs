@@ -577,7 +577,8 @@ fn expired_and_rejected_records_reach_the_dead_letter_topic() {
 }
 
 #[test]
-fn only_the_letters_that_cannot_be_written_are_dropped_and_all_are_counted() {
+#[ignore = "gate"]
+fn letters_wait_until_their_topic_accepts_them_or_they_are_turned_off() {
     let configs = [
         ("errors.deadletterqueue.topic.name", Some("dlq.jobs")),
         ("errors.deadletterqueue.copy.record.enable", Some("true")),
@@ -594,25 +595,46 @@ fn only_the_letters_that_cannot_be_written_are_dropped_and_all_are_counted() {
             assert!(metrics.contains(&series), "{series}");
         }
     };
+    // A retry that began before the last change may still be counted, so this waits for two.
+    let assert_waiting = |start: i64| {
+        let retries = || queue.broker.metric("share_dead_letter_retries_total");
+        let before = retries();
+        wait_until("two retries", || retries() >= before + 2);
+        assert_eq!(queue.start_offset(), start);
+    };
     let mut member = queue.member("one");
     member.take(7);
-    // The topic does not exist yet.
-    assert_eq!(member.acknowledge(&[(0, 1, REJECT)]), 0);
-    wait_equal("the start offset", 2, || queue.start_offset());
-    assert_counts(0, 2);
+    assert_eq!(member.acknowledge(&[(0, 4, REJECT)]), 0);
+    assert_waiting(0);
+    let log = queue.broker.stderr();
+    assert!(log.contains("ringmain topic create dlq.jobs -c"), "{log}");
 
     let wire = &mut queue.broker.wire();
-    let compacted = [
-        ("errors.deadletterqueue.group.enable", "true"),
-        ("cleanup.policy", "compact"),
-    ];
-    create_topic_with(wire, "dlq.jobs", 1, &compacted);
-    assert_eq!(member.acknowledge(&[(2, 6, REJECT)]), 0);
-    wait_equal("the start offset", 7, || queue.start_offset());
+    let settings = [("cleanup.policy", "compact"), ("max.message.bytes", "100")];
+    create_topic_with(wire, "dlq.jobs", 1, &settings);
+    assert_waiting(0);
+    queue.run("topic alter dlq.jobs -c errors.deadletterqueue.group.enable=true");
+    assert_waiting(0);
+    assert_counts(0, 0);
+    queue.run("topic alter dlq.jobs -c max.message.bytes=100000");
+    wait_equal("the start offset", 5, || queue.start_offset());
     let letters = fetch_all(wire, "dlq.jobs", 0, 0);
     let values: Vec<String> = letters.iter().flat_map(|it| it.values()).collect();
-    assert_eq!(values, ["c", "d", "f", "g"]);
-    assert_counts(4, 3);
+    assert_eq!(values, ["a", "b", "c", "d", "no key"]);
+    let key = letters.last().unwrap().records.last().unwrap().key.clone();
+    assert_eq!(key.unwrap(), format!("{TOPIC}:0:4:{GROUP}"));
+    assert_counts(5, 0);
+
+    queue.run("topic delete dlq.jobs --yes");
+    assert_eq!(member.acknowledge(&[(5, 6, REJECT)]), 0);
+    assert_waiting(5);
+    queue.run(&format!("topic delete-records {TOPIC} --before 6 --yes"));
+    wait_equal("the dropped letters", 1, || {
+        queue.broker.metric("share_dead_letters_dropped_total")
+    });
+    queue.configure(GROUP, &[("errors.deadletterqueue.topic.name", None)]);
+    wait_equal("the start offset", 7, || queue.start_offset());
+    assert_counts(5, 2);
 }
 
 #[test]

@@ -36,7 +36,7 @@ pub(super) fn warn_of_group_settings(
         // The user may lack the rights to check.
         if let Ok(Some(advice)) = dead_letter_advice(cluster, topic, profile_option) {
             print_notice(&format!(
-                "warning: dead letters are dropped until you {advice}"
+                "warning: dead letters wait, and hold up the group, until you {advice}"
             ));
         }
     }

@@ -50,6 +50,9 @@ pub struct ForgetArgs {
     /// Also give up replicas that may be the last copy of their records
     #[arg(long)]
     force: bool,
+    /// Use the empty directory even if it is on the root file system, or on that of another data directory
+    #[arg(long)]
+    allow_shared_disk: bool,
     /// Show what would happen, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -75,13 +78,14 @@ struct Report<'a> {
 
 pub fn run(args: &ForgetArgs) -> Result<(), Failure> {
     let admin = find_admin(args.admin.as_deref(), &args.connect)?;
+    let request = |dry_run| ForgetRequest {
+        disk: args.disk.clone(),
+        force: args.force,
+        allow_shared_disk: args.allow_shared_disk,
+        dry_run,
+    };
     let send_request = |dry_run, timeout| {
-        let request = ForgetRequest {
-            disk: args.disk.clone(),
-            force: args.force,
-            dry_run,
-        };
-        let plan = admin.post::<ForgetPlan>("/v1/disks/forget", &request, timeout);
+        let plan = admin.post::<ForgetPlan>("/v1/disks/forget", &request(dry_run), timeout);
         plan.map_err(Failure::run)
     };
     let mut plan = send_request(true, args.connect.timeout)?;
@@ -93,7 +97,7 @@ pub fn run(args: &ForgetArgs) -> Result<(), Failure> {
     } else if args.dry_run {
         print_lines(&text(&plan, "would be"))?;
     }
-    plan.check(args.force).map_err(Failure::run)?;
+    plan.check(&request(false)).map_err(Failure::run)?;
     if args.dry_run {
         return Ok(());
     }

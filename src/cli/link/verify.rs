@@ -209,6 +209,16 @@ fn print(results: &[Verified], differing: usize, unmirrored: &[Note]) -> Result<
             grouped(total.compacted_batches)
         );
     }
+    let only_at_source =
+        |it: &Verified| u64::try_from(it.from.saturating_sub(it.source_start?)).ok();
+    let deleted_here = results.iter().filter_map(only_at_source);
+    let deleted_here = deleted_here.fold(0, u64::saturating_add);
+    if deleted_here > 0 {
+        line += &format!(
+            "; not compared, because only the source still has them: {}",
+            RecordCount::of_offsets(deleted_here)
+        );
+    }
     if all_behind > 0 {
         line += &format!("; not yet copied: {}", RecordCount::of_offsets(all_behind));
     }

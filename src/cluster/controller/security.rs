@@ -1,7 +1,7 @@
 //! Changing ACLs, SCRAM credentials and quotas. Requests are validated and ACL filters are matched before they get here,
-//! so the work is proportional to the number of changes, not to what is stored.
+//! so the work is proportional to the number of changes, not to what is stored. Only deleting a user reads all tokens.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ControllerError, ControllerErrorKind};
 use crate::entries::MetadataEntry;
@@ -26,7 +26,33 @@ pub(crate) fn decide(
             entries.push(MetadataEntry::from_security(change.clone()));
         }
     }
+    let revoked = tokens_of_deleted_users(image.security(), &security, changes);
+    entries.extend(revoked.into_iter().map(MetadataEntry::from_security));
     (entries, refusals)
+}
+
+/// Removes the tokens of the users that `changes` leave without a credential. That includes tokens that they have
+/// requested for other owners, because they know those HMACs.
+fn tokens_of_deleted_users(
+    before: &SecurityImage,
+    after: &SecurityImage,
+    changes: &[SecurityChange],
+) -> Vec<SecurityChange> {
+    let mut deleted = BTreeSet::new();
+    for change in changes {
+        if let SecurityChange::CredentialRemoved { user, .. } = change {
+            deleted.insert(format!("User:{user}"));
+        }
+    }
+    deleted
+        .retain(|it| before.credentials.has_principal(it) && !after.credentials.has_principal(it));
+    if deleted.is_empty() {
+        return Vec::new();
+    }
+    (after.tokens.iter())
+        .filter(|it| deleted.contains(&it.owner) || deleted.contains(&it.requester))
+        .map(|it| SecurityChange::TokenRemoved { id: it.id.clone() })
+        .collect()
 }
 
 /// A user that has a credential for any mechanism gets none for another: its password may have been changed.
@@ -104,6 +130,7 @@ fn check_size(security: &SecurityImage, change: &SecurityChange) -> Result<(), C
 mod tests {
     use super::*;
     use ringmain_security::acl::{Acl, Operation, Permission};
+    use ringmain_security::delegation::Token;
     use ringmain_security::quota::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
     use ringmain_security::sasl::credential::{ScramCredential, ScramMechanism};
 
@@ -174,6 +201,53 @@ mod tests {
                     image = image.with_entries(&entries).unwrap();
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_users_tokens_are_removed_with_its_last_credential() {
+        let token = |id: &str, owner: &str, requester: &str| {
+            SecurityChange::TokenReplaced(Token {
+                id: id.to_owned(),
+                owner: format!("User:{owner}"),
+                requester: format!("User:{requester}"),
+                renewers: vec!["User:a".to_owned()],
+                issued_at_ms: 0,
+                expires_at_ms: 1,
+                expires_at_ms_max: 1,
+                secret_id: 0,
+            })
+        };
+        let [add_a, remove_a] = credential_changes("a".to_owned());
+        let [_, remove_b] = credential_changes("b".to_owned());
+        let stored = [
+            add_a,
+            token("owned", "a", "b"),
+            token("requested", "b", "a"),
+            token("unrelated", "b", "b"),
+        ];
+        let image = MetadataImage::empty("cluster");
+        let image = image.with_entries(&stored.map(MetadataEntry::from_security));
+        let image = image.unwrap();
+        let set = |mechanism| SecurityChange::CredentialReplaced {
+            user: "a".to_owned(),
+            mechanism,
+            credential: credential(2),
+        };
+        let all = ["owned", "requested", "unrelated"];
+        for (request, expected) in [
+            (vec![set(ScramMechanism::Sha256)], &all[..]),
+            (
+                vec![remove_a.clone(), set(ScramMechanism::Sha512)],
+                &all[..],
+            ),
+            // User b has never had a credential, like a user of Kerberos.
+            (vec![remove_b], &all[..]),
+            (vec![remove_a], &all[2..]),
+        ] {
+            let after = image.with_entries(&decide(&image, &request).0).unwrap();
+            let left: Vec<_> = after.security().tokens.iter().map(|it| &*it.id).collect();
+            assert_eq!(left, expected, "{request:?}");
         }
     }
 

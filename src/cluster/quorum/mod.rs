@@ -1,7 +1,7 @@
 //! The metadata quorum: one Raft group, by raft-rs, which no other module names. A single node is a quorum of one.
 //!
 //! Reading order: [`state`] (what is replicated), [`messages`], [`log`] and [`file`] (Raft's storage), [`directory`]
-//! (first start and migration), this file, [`peers`], [`ready`] (flush, send, apply), [`proposals`], [`joining`] (forming a cluster),
+//! (first start and migration), this file, [`peers`], [`ready`] (flush, send, apply), [`secrets`], [`proposals`], [`joining`] (forming a cluster),
 //! [`discovery`] (bootstrap servers), [`membership`] (learners and voters), [`early_election`], [`requests`] and [`voters`] (what operators ask), [`levels`], [`dial_only`],
 //! [`history`] and [`divergence`] (after a restore), [`recovery`] (after the loss of a majority).
 //!
@@ -28,6 +28,7 @@ mod proposals;
 mod ready;
 mod recovery;
 mod requests;
+mod secrets;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -164,6 +165,8 @@ pub struct Quorum<F: MetadataFiles> {
     next_tick: Duration,
     /// When the file got its last update.
     saved_at: Duration,
+    /// When to write a snapshot, because the file holds a secret that the image no longer has.
+    secret_snapshot_at: Option<Duration>,
     election_ticks: usize,
     early_election: Option<early_election::EarlyElection>,
     /// The last entries from the leader could not be stored.
@@ -215,6 +218,7 @@ impl<F: MetadataFiles + Clone> Quorum<F> {
             now,
             next_tick: now,
             saved_at: now,
+            secret_snapshot_at: None,
             election_ticks: TICKS_PER_ELECTION,
             early_election: None,
             is_disk_full: false,
@@ -419,6 +423,7 @@ impl<F: MetadataFiles> Quorum<F> {
             self.change_membership();
             self.append_next_proposal()?;
             if !self.raft.has_ready() {
+                self.drop_discarded_secrets()?;
                 if self.now >= self.saved_at + SEAL_FLUSH_DELAY {
                     self.flush_seal()?;
                 }

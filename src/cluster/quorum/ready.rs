@@ -3,6 +3,8 @@
 //! **Invariant:** the commit index is flushed before an entry is applied. Startup puts folders aside that its image does
 //! not know, so that image must be at least as new as any that the shards have seen.
 
+use std::time::Duration;
+
 use raft::RawNode;
 use raft::prelude::{Entry, EntryType, MessageType};
 use ringmain_base::log::{info, warn};
@@ -10,10 +12,16 @@ use ringmain_base::log::{info, warn};
 use super::file::{QuorumFile, path_in};
 use super::log::RaftLog;
 use super::messages::{Body, RaftMessage};
-use super::state::{MembershipChange, State, proposal_id};
+use super::state::{Applied, MembershipChange, State, proposal_id};
 use super::{Outcome, Quorum, QuorumError, damage, directory};
 use crate::identity::Identity;
 use crate::store::MetadataFiles;
+
+/// How long a deleted or replaced secret stays in the file. Changes within this time share one snapshot, and followers
+/// get their entries before the leader drops them.
+pub(super) const SECRET_SNAPSHOT_DELAY: Duration = Duration::from_secs(2);
+/// The pause after a full disk has refused that snapshot.
+const SECRET_SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 impl<F: MetadataFiles> Quorum<F> {
     pub(super) fn process_ready(&mut self) -> Result<(), QuorumError> {
@@ -59,14 +67,29 @@ impl<F: MetadataFiles> Quorum<F> {
                 .as_ref()
                 .is_some_and(|it| it.file.is_snapshot_due(applied_count))
         {
-            match self.write_snapshot() {
-                Err(QuorumError::Store(error)) if error.is_refusal() => {
-                    warn!(%error, "no metadata snapshot was written")
-                }
-                written => written?,
-            }
+            self.write_snapshot_if_it_fits()?;
         }
         Ok(())
+    }
+
+    /// Replaces the file once it has held a deleted or replaced secret for [`SECRET_SNAPSHOT_DELAY`]. A restart applies
+    /// the file's entries again, and so schedules this again.
+    pub(super) fn drop_discarded_secrets(&mut self) -> Result<(), QuorumError> {
+        if self.secret_snapshot_at.is_some_and(|it| it <= self.now) {
+            self.secret_snapshot_at = Some(self.now + SECRET_SNAPSHOT_RETRY_DELAY);
+            self.write_snapshot_if_it_fits()?;
+        }
+        Ok(())
+    }
+
+    fn write_snapshot_if_it_fits(&mut self) -> Result<(), QuorumError> {
+        match self.write_snapshot() {
+            Err(QuorumError::Store(error)) if error.is_refusal() => {
+                warn!(%error, "no metadata snapshot was written");
+                Ok(())
+            }
+            written => written,
+        }
     }
 
     fn save(
@@ -118,6 +141,7 @@ impl<F: MetadataFiles> Quorum<F> {
             )?);
         }
         self.raft.mut_store().compact();
+        self.secret_snapshot_at = None;
         Ok(())
     }
 
@@ -142,7 +166,11 @@ impl<F: MetadataFiles> Quorum<F> {
                     self.contacts.retain(|id, _| members.contains_key(id));
                 }
                 Effect::ProposalApplied(proposal) => {
-                    self.proposals.settle(proposal, Outcome::Applied);
+                    if proposal.discards_secret {
+                        let due = self.now + SECRET_SNAPSHOT_DELAY;
+                        self.secret_snapshot_at.get_or_insert(due);
+                    }
+                    self.proposals.settle(proposal.id, Outcome::Applied);
                     self.proposals
                         .overtaken(self.image().version(), Outcome::Conflict);
                 }
@@ -174,7 +202,7 @@ impl<F: MetadataFiles> Quorum<F> {
 pub(super) enum Effect {
     None,
     MembershipChanged,
-    ProposalApplied(u64),
+    ProposalApplied(Applied),
 }
 
 pub(super) fn apply_entry(

@@ -10,6 +10,7 @@ use raft::prelude::{
 use serde::{Deserialize, Serialize};
 
 use super::history::History;
+use super::secrets::discard_secret;
 use crate::entries::{MetadataEntry, decode_entries, encode_entries};
 use crate::image::MetadataImage;
 use crate::reports::trailing;
@@ -58,6 +59,13 @@ pub(super) struct Proposal {
     pub base_version: i64,
     /// JSON, as in [`crate::entries`].
     pub entries: String,
+}
+
+/// A proposal that has taken effect.
+pub(super) struct Applied {
+    pub id: u64,
+    /// Whether it may have deleted or replaced a secret, which earlier entries still hold.
+    pub discards_secret: bool,
 }
 
 /// Omits the entries, which may hold credentials.
@@ -159,8 +167,8 @@ impl State {
         });
     }
 
-    /// Applies a normal entry. Returns the id of its proposal if that took effect.
-    pub fn apply(&mut self, data: &[u8]) -> Result<Option<u64>, String> {
+    /// Applies a normal entry. Returns `None` unless its proposal took effect.
+    pub fn apply(&mut self, data: &[u8]) -> Result<Option<Applied>, String> {
         if data.is_empty() {
             return Ok(None);
         }
@@ -169,11 +177,15 @@ impl State {
             return Ok(None);
         }
         let entries = decode_entries(&proposal.entries)?;
+        let discards_secret = discard_secret(&self.image, &entries);
         // Changes the image in place if it is not shared, as during startup.
         Arc::make_mut(&mut self.image)
             .apply_entries(&entries)
             .map_err(|error| error.to_string())?;
-        Ok(Some(proposal.id))
+        Ok(Some(Applied {
+            id: proposal.id,
+            discards_secret,
+        }))
     }
 
     pub fn encode(&self) -> Vec<u8> {

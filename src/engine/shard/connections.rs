@@ -3,14 +3,14 @@
 mod accepting;
 mod console;
 mod moving;
+mod revoked_sessions;
 mod sasl;
 mod session;
 mod stalled;
-mod token_sessions;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -163,8 +163,7 @@ pub struct Connections<S> {
     connection_limit: ConnectionSlots,
     /// Excludes connections that have been told to close.
     open: RefCell<BTreeMap<u64, Connection>>,
-    /// Keyed by the ids of `open`. Empty on a node without a secret for delegation tokens.
-    sasl_sessions: RefCell<Vec<(u64, Weak<session::Session<S>>)>>,
+    sasl_sessions: RefCell<Vec<revoked_sessions::RevocableSession<S>>>,
     next_id: Cell<u64>,
     open_files_warnings: RateLimit<1, 10>,
 }

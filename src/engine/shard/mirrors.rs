@@ -19,8 +19,10 @@ use super::runtime::ShardsHandle;
 use crate::partition::mirror::replica::MirrorError;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::replica::commit::CommitTarget;
+use crate::partition::state::Isolation;
 use crate::partition::{Partition, PartitionError, StorageError};
 use crate::replica_manager::hooks::ReplicaEvent;
+use crate::replica_manager::reads::{ReadItem, ReadReplicas};
 use ringmain_base::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use ringmain_cluster::links::Seal;
 use ringmain_coordinator::machine::input::Origin;
@@ -29,7 +31,9 @@ use ringmain_coordinator::messages::{
 };
 use ringmain_coordinator::records::LinkedKey;
 use ringmain_coordinator::{GroupError, Reply, Request, Text};
+use ringmain_io::disk::Disk;
 use ringmain_io::executor;
+use ringmain_storage::log::FirstBatch;
 
 /// The timeout for all partitions of a call. Followers that take longer leave the ISR.
 const COMMIT_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -94,19 +98,19 @@ impl MirrorPort {
         self.call(SealMirrors, keys).await
     }
 
-    /// The log starts and high watermarks of this node's replicas.
+    /// The first offsets, in either tier, and the high watermarks of this node's replicas.
     pub async fn ranges(&self, keys: Vec<PartitionKey>) -> Outcomes<(Offset, Offset)> {
-        let call = Inspect(|it| (it.log_start(), it.high_watermark()));
+        let call = Inspect(|it| (it.earliest_offset(), it.high_watermark()));
         self.call(call, keys).await
     }
 
-    /// Reads committed batches from the offset on.
+    /// Reads committed batches from the offset on. Returns `None` while they are being loaded from the object store.
     pub fn read(
         &self,
         key: PartitionKey,
         from: Offset,
         bytes_max: usize,
-    ) -> Result<Bytes, PartitionError> {
+    ) -> Result<Option<Bytes>, PartitionError> {
         let mut read = self
             .start(ReadBatches, vec![(key, from, bytes_max)])
             .recv()
@@ -305,6 +309,37 @@ impl Shard {
         }
     }
 
+    /// As [`MirrorPort::read`].
+    async fn read_batches(
+        &self,
+        key: PartitionKey,
+        from: Offset,
+        bytes_max: usize,
+    ) -> Result<Option<Bytes>, PartitionError> {
+        let partition = self.replicas().get(key)?;
+        if !partition.is_remote(from) {
+            return partition.read_into_memory(from, bytes_max).await.map(Some);
+        }
+        let item = ReadItem {
+            key,
+            offset: from,
+            bytes_max,
+            leader_epoch: LeaderEpoch::UNKNOWN,
+            isolation: Isolation::HighWatermark,
+        };
+        let read = self.read_replica(&partition, &item, bytes_max, FirstBatch::AnySize, false);
+        let read = read.await?;
+        if read.bytes == 0 && read.has_more {
+            return Ok(None);
+        }
+        let mut batches = Vec::new();
+        for extent in read.extents {
+            let bytes = extent.bytes::<<ShardDisk as Disk>::File>().await;
+            batches.extend_from_slice(&bytes.map_err(|it| StorageError::Read(it.to_string()))?);
+        }
+        Ok(Some(batches.into()))
+    }
+
     /// Returns the partition unless it is moving, because a moving partition accepts no appends.
     fn unless_moving(&self, key: PartitionKey) -> Result<Rc<Partition<ShardDisk>>, PartitionError> {
         match self.replicas().is_moving(key) {
@@ -391,20 +426,18 @@ impl PartitionCall for ReadBatches {
     const LANE: Lane = Lane::Read;
     type Receiver = Shard;
     type Item = (PartitionKey, Offset, usize);
-    type Reply = Result<Bytes, PartitionError>;
+    type Reply = Result<Option<Bytes>, PartitionError>;
 
     fn key(item: &Self::Item) -> PartitionKey {
         item.0
     }
 
     fn start(self, shard: &Rc<Shard>, items: Vec<Self::Item>) -> Replies<Self::Reply> {
-        let partitions = shard.replicas().clone();
+        let shard = Rc::clone(shard);
         Box::pin(async move {
             let mut replies = Vec::with_capacity(items.len());
             for (key, from, bytes_max) in items {
-                replies.push(
-                    async { partitions.get(key)?.read_into_memory(from, bytes_max).await }.await,
-                );
+                replies.push(shard.read_batches(key, from, bytes_max).await);
             }
             replies
         })

@@ -450,9 +450,9 @@ impl<S: Service<<ShardDisk as Disk>::File>> ShardRunner<S> {
         self.background.push(executor::spawn_local(bound));
         let requests = Rc::clone(&self.connections).free_requests();
         self.background.push(executor::spawn_local(requests));
-        if self.shard.security().token_authority().is_some() {
-            let tokens = Rc::clone(&self.connections).close_ended_token_sessions();
-            self.background.push(executor::spawn_local(tokens));
+        if self.shard.security().has_secured_listener() {
+            let revoked = Rc::clone(&self.connections).close_revoked_sessions();
+            self.background.push(executor::spawn_local(revoked));
         }
         if let Some(idle_ms) = self.config.connections_max_idle_ms {
             let idle = Rc::clone(&self.connections).close_idle(Duration::from_millis(idle_ms));

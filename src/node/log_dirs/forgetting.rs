@@ -1,7 +1,8 @@
 //! Removes a failed directory from a running node, and rebuilds its replicas: on an empty disk at its path, or else on
 //! the other disks. A crash at any step leaves the directory either failed or forgotten.
 
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
@@ -54,6 +55,13 @@ pub(crate) struct Forgetter {
     pub config: Arc<BrokerConfig>,
 }
 
+/// An empty directory at the path of a failed one.
+struct EmptyDir {
+    free_bytes: u64,
+    /// As [`ForgetPlan::shared_with`].
+    shared_with: Option<PathBuf>,
+}
+
 impl Forgetter {
     /// Serves one call at a time. Each call completes even if its caller disconnects.
     pub async fn serve(self, calls: flume::Receiver<ForgetCall>) {
@@ -64,15 +72,12 @@ impl Forgetter {
 
     async fn forget(&self, request: &ForgetRequest) -> Result<ForgetPlan, ForgetError> {
         let (index, dir) = self.find(&request.disk)?;
-        let path = dir.path.clone();
-        let free_bytes = run(PATH_WAIT_MAX, move || free_bytes_if_empty(&path))
-            .await
-            .ok();
-        let plan = self.plan(index, free_bytes);
+        let empty = self.find_empty_dir(dir).await?;
+        let plan = self.plan(index, empty.as_ref());
         if request.dry_run {
             return Ok(plan);
         }
-        plan.check(request.force)?;
+        plan.check(request)?;
         // Steps that can fail come first, because the controller cannot undo `--force`.
         let replacement = match plan.is_replaced {
             true => Some(self.lock_replacement(dir).await?),
@@ -110,8 +115,8 @@ impl Forgetter {
             failed("the controller has not taken the disk's replicas out of service; see `ringmain cluster status`")
         })?;
         // The other replicas may have been lost in the meantime.
-        let mut plan = self.plan(index, free_bytes);
-        plan.check(request.force)?;
+        let mut plan = self.plan(index, empty.as_ref());
+        plan.check(request)?;
         match self.change_map(move |dirs| dirs.forget_dir(index)).await {
             Ok(()) => {}
             Err(error) if is_in_doubt(&error) => exit_without_map(&error),
@@ -152,8 +157,29 @@ impl Forgetter {
         }
     }
 
-    /// `free_bytes` is the free space of the replacement disk, if there is one.
-    fn plan(&self, index: DirIndex, free_bytes: Option<u64>) -> ForgetPlan {
+    async fn find_empty_dir(&self, failed: &LogDir) -> Result<Option<EmptyDir>, ForgetError> {
+        let path = failed.path.clone();
+        let inspect = move || Ok((free_bytes_if_empty(&path)?, fs::metadata(&path)?.dev()));
+        let Ok((free_bytes, device)) = run(PATH_WAIT_MAX, inspect).await else {
+            return Ok(None);
+        };
+        let mut others = vec![PathBuf::from("/")];
+        others.extend(self.dirs.online().map(|(_, it)| it.path.clone()));
+        let is_on_device =
+            move |path: &PathBuf| fs::metadata(path).is_ok_and(|it| it.dev() == device);
+        let compare = move || Ok(others.into_iter().find(is_on_device));
+        let shared_with = run(PATH_WAIT_MAX, compare).await.map_err(|_| {
+            unchanged("another disk of the node does not respond; see `ringmain cluster status`")
+        })?;
+        Ok(Some(EmptyDir {
+            free_bytes,
+            shared_with,
+        }))
+    }
+
+    fn plan(&self, index: DirIndex, empty: Option<&EmptyDir>) -> ForgetPlan {
+        let free_bytes = empty.map(|it| it.free_bytes);
+        let shared_with = empty.and_then(|it| it.shared_with.as_ref());
         let (image, node, dir) = (
             self.state.image(),
             self.identity.node_id,
@@ -176,6 +202,7 @@ impl Forgetter {
             rebuilt: names(false),
             last_copies: names(true),
             is_replaced: free_bytes.is_some(),
+            shared_with: shared_with.map(|it| it.to_string_lossy().into_owned()),
             free_bytes: free_bytes.unwrap_or_else(|| elsewhere.map(|it| it.free_bytes).sum()),
         }
     }

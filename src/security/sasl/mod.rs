@@ -3,6 +3,7 @@
 //! Reading order: [`server`] and [`client`] choose among [`plain`], [`scram`], [`oauth`] and [`kerberos`]; [`jaas`] and
 //! [`initial_users`] parse settings; [`credential`] is what the cluster stores.
 
+mod active_users;
 mod client;
 pub mod credential;
 mod initial_users;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 
 use super::SecurityError;
 use super::delegation::ActiveToken;
+pub use active_users::{ActiveUser, ActiveUsers};
 pub use client::{ClientExchange, SaslClient};
 use credential::{ScramCredential, ScramMechanism};
 pub(crate) use kerberos::set_replay_cache_dir;

@@ -94,3 +94,35 @@ fn copying_acls_and_quotas_can_begin_later_and_ends_without_removing_any() {
         !output(target, "acl list").contains("User:a")
     });
 }
+
+#[test]
+#[ignore = "gate, release"]
+fn the_status_names_only_what_its_caller_may_describe() {
+    let pair = authorizing();
+    let (source, target) = (&pair.source, &pair.target);
+    for topic in ["open", "private-mirror", "private-taken", "private-left"] {
+        calls::create_topic(&mut source.wire(), topic, 1);
+    }
+    output(source, "topic alter private-mirror -c flush.ms=5");
+    output(source, "topic alter open -c flush.ms=6");
+    calls::create_topic(&mut target.wire(), "private-taken", 1);
+    pair.create("--exclude-topic private-left --exclude-group private-group");
+    pair.await_status("lack a mirror");
+    for rule in [
+        "--deny User:* --operation all --topic private- --prefix",
+        "--allow User:* --operation all --cluster",
+    ] {
+        output(target, &format!("acl add {rule}"));
+    }
+    assert_has(&output(target, "link status l"), &["private-mirror"]);
+
+    output(target, "acl add --deny User:* --operation alter --cluster");
+    for shown in [
+        output(target, "link status l --partitions"),
+        pair.status().to_string(),
+        target.admin_get("/v1/links").1,
+    ] {
+        assert!(!shown.contains("private"), "{shown}");
+        assert_has(&shown, &["open: flush.ms=6", "[hidden]1", "need Describe"]);
+    }
+}

@@ -28,10 +28,25 @@ pub(crate) async fn create(
 ) -> Result<Token, ResponseError> {
     let (requester, now) = (context.caller().principal.to_owned(), TimestampMs::now());
     let token = authority(broker)?.issue(owner, requester, renewers, lifetime_ms, now.0);
+    let is_scram_user = || (broker.image().security().credentials).has_principal(&token.requester);
+    let was_scram_user = is_scram_user();
     let command = TokenCommand::Create(token.clone());
     let answer = broker.control.change_tokens(command).await;
     let result = answer.map_err(|error| controller_code(&error))?;
     result.map_err(|error| refuse(context, error))?;
+    if was_scram_user && !is_scram_user() {
+        // The user's deletion may have been committed first, and so have missed this token.
+        let removal = TokenCommand::Expire(ExpiryChange {
+            id: token.id.clone(),
+            caller: token.owner.clone(),
+            now_ms: now.0,
+            period_ms: -1,
+            known_expiry_ms: token.expires_at_ms,
+        });
+        // If this fails, the token expires unused, because the caller does not get its HMAC.
+        let _ = broker.control.change_tokens(removal).await;
+        return Err(ResponseError::DelegationTokenAuthorizationFailed);
+    }
     context.audit_change(format_args!(
         "created the delegation token {} for {}",
         token.id,

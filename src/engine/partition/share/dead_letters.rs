@@ -20,23 +20,24 @@ pub(crate) const ENABLE: &str = "errors.deadletterqueue.group.enable";
 /// The size of a dead letter's framing and headers, excluding the topic and group names, in bytes.
 const LETTER_BYTES: usize = 300;
 
-/// Checks that the topic may be written to, or may be created.
-pub(crate) fn check_topic(
-    config: &DeadLetterConfig,
-    image: &MetadataImage,
-) -> Result<(), &'static str> {
+/// The size of a generated key, excluding the topic and group names, in bytes.
+const KEY_BYTES: usize = 40;
+
+/// Checks that the topic may be written to, or may be created. The error says what to do.
+pub(crate) fn check_topic(config: &DeadLetterConfig, image: &MetadataImage) -> Result<(), String> {
     let is_enabled = |value: &String| value.trim().eq_ignore_ascii_case("true");
-    match image.topic(&config.topic) {
-        _ if config.topic.starts_with("__") => Err("its name starts with __"),
-        _ if !config.topic.starts_with(&config.required_prefix) => {
-            Err("its name lacks errors.deadletterqueue.topic.name.prefix")
-        }
-        Some(topic) if !topic.overrides.get(ENABLE).is_some_and(is_enabled) => {
-            Err("it does not have errors.deadletterqueue.group.enable=true")
-        }
-        None if !config.creates_topic => {
-            Err("it does not exist, and errors.deadletterqueue.auto.create.topics.enable is false")
-        }
+    let (name, prefix) = (&config.topic, &config.required_prefix);
+    match image.topic(name) {
+        _ if name.starts_with("__") => Err("its name starts with __; choose another".to_owned()),
+        _ if !name.starts_with(prefix) => Err(format!(
+            "its name lacks errors.deadletterqueue.topic.name.prefix; choose one that starts with `{prefix}`"
+        )),
+        Some(topic) if !topic.overrides.get(ENABLE).is_some_and(is_enabled) => Err(format!(
+            "it has not opted in; run `ringmain topic alter {name} -c {ENABLE}=true`"
+        )),
+        None if !config.creates_topic => Err(format!(
+            "it does not exist; run `ringmain topic create {name} -c {ENABLE}=true`"
+        )),
         _ => Ok(()),
     }
 }
@@ -49,12 +50,17 @@ pub(crate) struct Letters {
     pub ranges: Vec<Archiving>,
     /// The batches from the first offset on, if keys and values are to be copied.
     pub originals: Bytes,
+    /// Whether the dead-letter topic is compacted.
+    pub is_compacted: bool,
 }
 
 pub(crate) struct LetterBatch {
     pub bytes: Bytes,
     /// The offset of each dead letter's original record.
     pub offsets: Vec<Offset>,
+    /// Those of `offsets` whose key and value were left out, because the topic does not accept them.
+    pub uncopied: Vec<Offset>,
+    is_compacted: bool,
 }
 
 impl Letters {
@@ -65,9 +71,11 @@ impl Letters {
             (range.offsets.start.0..range.offsets.end.0).map(move |it| (Offset(it), range))
         });
         let mut offsets = offsets.peekable();
-        let overhead = LETTER_BYTES + self.group.len() + self.topic.len();
+        let names_bytes = self.group.len() + self.topic.len();
+        let key_bytes = usize::from(self.is_compacted) * (KEY_BYTES + names_bytes);
+        let overhead = LETTER_BYTES + names_bytes + key_bytes;
         let mut batch = BatchBuilder::new(now);
-        let mut included = Vec::new();
+        let (mut included, mut uncopied) = (Vec::new(), Vec::new());
         'batches: loop {
             let header = BatchHeader::parse_whole(&self.originals).ok();
             // One batch of originals at a time, since each may be large once it is decompressed.
@@ -90,6 +98,7 @@ impl Letters {
                     if batch.record_count() > 0 {
                         break 'batches;
                     }
+                    uncopied.extend(key.or(value).map(|_| offset));
                     (key, value) = (None, None);
                 }
                 let message = match range.cause {
@@ -106,12 +115,8 @@ impl Letters {
                     ("__dlq.errors.delivery.count", &*numbers[2]),
                     ("__dlq.errors.message", message),
                 ];
-                batch.push(
-                    now,
-                    key,
-                    value,
-                    &headers.map(|(name, it)| (name, Some(it.as_bytes()))),
-                );
+                let headers = headers.map(|(name, it)| (name, Some(it.as_bytes())));
+                push_letter(&mut batch, now, (key, value), &headers, self.is_compacted);
                 included.push(offset);
             }
             match &header {
@@ -124,6 +129,8 @@ impl Letters {
         LetterBatch {
             bytes: batch.build(Compression::None),
             offsets: included,
+            uncopied,
+            is_compacted: self.is_compacted,
         }
     }
 }
@@ -137,31 +144,56 @@ impl LetterBatch {
             .iter()
             .flat_map(|it| it.records().map_while(Result::ok))
             .collect();
-        match &mut letters[..] {
-            [only] if only.key.is_some() || only.value.is_some() => {
-                (only.key, only.value) = (None, None);
-            }
-            [] | [_] => return Vec::new(),
-            _ => {}
+        if let [only] = &mut letters[..] {
+            (only.key, only.value) = (None, None);
+            let timestamp = only.timestamp;
+            let bare = Self {
+                uncopied: self.offsets.clone(),
+                ..self.part(&letters, &self.offsets, timestamp)
+            };
+            return Vec::from_iter((bare.bytes != self.bytes).then_some(bare));
         }
-        let half = letters.len().div_ceil(2);
+        let half = letters.len().div_ceil(2).max(1);
         let parts = letters.chunks(half).zip(self.offsets.chunks(half));
         parts
-            .map(|(letters, offsets)| Self::of(letters, offsets, now))
+            .map(|(letters, offsets)| self.part(letters, offsets, now))
             .collect()
     }
 
-    fn of(letters: &[RecordContents<'_>], offsets: &[Offset], now: TimestampMs) -> Self {
+    fn part(&self, letters: &[RecordContents<'_>], offsets: &[Offset], now: TimestampMs) -> Self {
         let mut batch = BatchBuilder::new(now);
         for letter in letters {
             let headers: Vec<_> = (letter.headers.iter())
                 .map(|(name, value)| (str::from_utf8(name).unwrap_or_default(), value))
                 .collect();
-            batch.push(now, letter.key, letter.value, &headers);
+            let contents = (letter.key, letter.value);
+            push_letter(&mut batch, now, contents, &headers, self.is_compacted);
         }
+        let mut uncopied = self.uncopied.clone();
+        uncopied.retain(|it| offsets.contains(it));
         Self {
             bytes: batch.build(Compression::None),
             offsets: offsets.to_vec(),
+            uncopied,
+            is_compacted: self.is_compacted,
         }
     }
+}
+
+/// A compacted topic refuses a record without a key, and removes one without a value as a tombstone. There, a missing
+/// key becomes `TOPIC:PARTITION:OFFSET:GROUP`, from the first four headers, and a missing value becomes empty.
+fn push_letter(
+    batch: &mut BatchBuilder,
+    now: TimestampMs,
+    (key, value): (Option<&[u8]>, Option<&[u8]>),
+    headers: &[(&str, Option<&[u8]>)],
+    is_compacted: bool,
+) {
+    if !is_compacted {
+        return batch.push(now, key, value, headers);
+    }
+    let origin: Vec<&[u8]> = headers.iter().take(4).filter_map(|it| it.1).collect();
+    let generated = origin.join(&b':');
+    let (key, value) = (key.unwrap_or(&generated), value.unwrap_or_default());
+    batch.push(now, Some(key), Some(value), headers);
 }

@@ -386,7 +386,11 @@ impl Window {
         let mut has_changed = log_start > self.start;
         if has_changed {
             let deleted = self.isolate(self.start..log_start);
-            self.runs.drain(deleted);
+            for run in self.runs.drain(deleted) {
+                if matches!(run.state, State::Archiving(_)) {
+                    self.counts.letters_dropped += run.len();
+                }
+            }
             self.start = log_start;
         }
         for run in &mut self.runs {

@@ -1,7 +1,7 @@
 //! Appends a share-partition's archiving records to the group's dead-letter topic, on any node.
 //!
 //! Records are committed as archiving first, so a new leader repeats an append that may have succeeded. A batch that
-//! the topic rejects is split and resent, so only records that are rejected individually are dropped.
+//! the topic rejects is split and resent. A dead letter that cannot be written waits, and so do those after it.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 pub enum Appended {
     Committed,
     Retry(String),
-    /// The topic rejects these records permanently.
+    /// The topic rejects these records with its present settings.
     Refused(String),
 }
 
@@ -38,15 +38,15 @@ pub enum Appended {
 struct Round<'a> {
     /// Ascending.
     ranges: Vec<Archiving>,
-    /// Records below this offset have been written or dropped.
+    /// Records below this offset have been written.
     settled_end: Offset,
-    drop_warnings: &'a RateLimit<1, 10>,
+    copy_warnings: &'a RateLimit<1, 10>,
 }
 
 impl Hosted {
     pub(crate) async fn run_archiving<C: ShareHost>(&self, shard: &C) -> ShareError {
         let retry_warnings = RateLimit::<1, 10>::default();
-        let drop_warnings = RateLimit::<1, 10>::default();
+        let copy_warnings = RateLimit::<1, 10>::default();
         loop {
             let committed = self.committed.notified();
             let due = self.with(shard, |it| {
@@ -63,13 +63,14 @@ impl Hosted {
             }
             let config = shard.share_config(&self.group);
             let Some(config) = &config.dead_letters else {
+                self.drop_letters(shard, &ranges);
                 self.finish_archiving(shard, &ranges, offsets.end);
                 continue;
             };
             let mut round = Round {
                 ranges,
                 settled_end: offsets.start,
-                drop_warnings: &drop_warnings,
+                copy_warnings: &copy_warnings,
             };
             // Boxed, so that a share-partition without dead letters uses no memory for this future.
             let sent = Box::pin(self.send_letters(shard, config, &mut round)).await;
@@ -84,15 +85,39 @@ impl Hosted {
                 self.count(shard, &counts);
                 if retry_warnings.allows() {
                     let (group, partition) = (&*self.group, self.key.partition);
+                    let topic = shard.replicas().topic_name(self.key).unwrap_or_default();
                     let reason = format!("{}: {reason}", config.topic);
                     warn!(
                         group,
-                        partition, reason, "cannot write to the dead-letter topic; retrying"
+                        topic = &*topic,
+                        partition,
+                        offset = round.settled_end.0,
+                        reason,
+                        "cannot write to the dead-letter topic; retrying, and the group does not pass this offset \
+                         meanwhile. To do without dead letters, unset the group's errors.deadletterqueue.topic.name"
                     );
                 }
                 executor::sleep(RETRY_PAUSE).await;
             }
         }
+    }
+
+    /// Reports the dead letters that were waiting when the group's dead letters were turned off.
+    fn drop_letters<C: ShareHost>(&self, shard: &C, ranges: &[Archiving]) {
+        let len = |it: &Archiving| it.offsets.end.0.abs_diff(it.offsets.start.0);
+        let counts = Counts {
+            letters_dropped: ranges.iter().map(len).sum(),
+            ..Counts::default()
+        };
+        self.count(shard, &counts);
+        let topic = shard.replicas().topic_name(self.key).unwrap_or_default();
+        warn!(
+            group = &*self.group,
+            topic = &*topic,
+            partition = self.key.partition,
+            records = counts.letters_dropped,
+            "dead letters were turned off; the waiting records are archived without them"
+        );
     }
 
     fn finish_archiving<C: ShareHost>(&self, shard: &C, ranges: &[Archiving], end: Offset) {
@@ -107,25 +132,14 @@ impl Hosted {
         self.wake_next(shard);
     }
 
-    /// Writes or drops as many of the next dead letters as fit one batch. An error is the reason for a retry.
+    /// Writes as many of the next dead letters as fit one batch. An error is the reason for a retry.
     async fn send_letters<C: ShareHost>(
         &self,
         shard: &C,
         config: &DeadLetterConfig,
         round: &mut Round<'_>,
     ) -> Result<(), String> {
-        if let Err(reason) = check_topic(config, &shard.image()) {
-            let offsets: Vec<Offset> = (round.ranges.iter())
-                .flat_map(|it| (it.offsets.start.0..it.offsets.end.0).map(Offset))
-                .collect();
-            self.settle(
-                shard,
-                round,
-                &offsets,
-                Some(format!("{}: {reason}", config.topic)),
-            );
-            return Ok(());
-        }
+        check_topic(config, &shard.image())?;
         let (leader, key, batch) = self.prepare_letters(shard, config, round).await?;
         // A stack: the next batch to send is last.
         let mut unsent = vec![batch];
@@ -134,19 +148,16 @@ impl Hosted {
                 .send_dead_letters(leader, key, batch.bytes.clone())
                 .await;
             match appended.ok_or("its leader is not available")? {
-                Appended::Committed => self.settle(shard, round, &batch.offsets, None),
+                Appended::Committed => self.settle(shard, round, &batch),
                 Appended::Retry(reason) => return Err(reason),
                 Appended::Refused(reason) => {
                     let now = TimestampMs::now();
-                    let split = move || (batch.fallbacks(now), batch.offsets);
-                    let (fallbacks, offsets) = executor::run_blocking(split).await;
+                    let fallbacks = executor::run_blocking(move || batch.fallbacks(now)).await;
                     if fallbacks.is_empty() {
-                        self.settle(
-                            shard,
-                            round,
-                            &offsets,
-                            Some(format!("{}: {reason}", config.topic)),
-                        );
+                        return Err(format!(
+                            "it refuses even a dead letter with only headers ({reason}); change its \
+                             max.message.bytes or its schema validation, or choose another topic"
+                        ));
                     }
                     unsent.extend(fallbacks.into_iter().rev());
                 }
@@ -155,34 +166,28 @@ impl Hosted {
         Ok(())
     }
 
-    /// Marks the round's next dead letters as written, or as dropped because of `refusal`.
-    fn settle<C: ShareHost>(
-        &self,
-        shard: &C,
-        round: &mut Round<'_>,
-        offsets: &[Offset],
-        refusal: Option<String>,
-    ) {
-        let (Some(first), Some(last)) = (offsets.first(), offsets.last()) else {
+    /// Marks the round's next dead letters as written.
+    fn settle<C: ShareHost>(&self, shard: &C, round: &mut Round<'_>, batch: &LetterBatch) {
+        let Some(last) = batch.offsets.last() else {
             return;
         };
         round.settled_end = last.next();
-        let (records, mut counts) = (offsets.len() as u64, Counts::default());
-        match refusal {
-            None => counts.letters_written = records,
-            Some(_) => counts.letters_dropped = records,
-        }
+        let counts = Counts {
+            letters_written: batch.offsets.len() as u64,
+            ..Counts::default()
+        };
         self.count(shard, &counts);
-        if let Some(reason) = refusal.filter(|_| round.drop_warnings.allows()) {
+        if let Some(offset) = batch.uncopied.first()
+            && round.copy_warnings.allows()
+        {
             let topic = shard.replicas().topic_name(self.key).unwrap_or_default();
             warn!(
                 group = &*self.group,
                 topic = &*topic,
                 partition = self.key.partition,
-                offset = first.0,
-                records,
-                reason,
-                "cannot use the dead-letter topic; records are archived without a dead letter"
+                offset = offset.0,
+                "a dead letter has only headers, because its topic does not accept the record's key and value; read \
+                 the record at this offset, and check that topic's max.message.bytes and schema validation"
             );
         }
     }
@@ -214,16 +219,17 @@ impl Hosted {
                 Err(reason) => return Err(format!("cannot read the records: {reason}")),
             },
         };
+        let broker = shard.replicas().config();
+        let settings = TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides);
         let letters = Letters {
             group: self.group.clone(),
             topic: shard.replicas().topic_name(self.key).unwrap_or_default(),
             partition: self.key.partition,
             ranges: round.ranges.clone(),
             originals,
+            is_compacted: settings.cleanup_policy.compact,
         };
-        let broker = shard.replicas().config();
-        let bytes_max =
-            TopicConfig::from_overrides(&broker.topic_defaults, &topic.overrides).max_message_bytes;
+        let bytes_max = settings.max_message_bytes;
         let now = TimestampMs::now();
         let build = move || letters.build((bytes_max as usize).min(C::DEAD_LETTER_BYTES_MAX), now);
         let batch = executor::run_blocking(build).await;

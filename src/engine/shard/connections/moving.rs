@@ -133,7 +133,7 @@ impl<S: Service<File>> Acceptor<S> {
     /// Resolves when the connection has ended, or has left this core.
     pub(super) async fn serve(self: Rc<Self>, mut client: Client<S>) {
         let (id, socket) = (client.id, Rc::clone(client.reader.transport().socket()));
-        self.connections.watch_for_token(id, &client.session);
+        self.connections.watch_for_revocation(id, &client.session);
         let end = loop {
             let (unsent, affinity) = (&client.unsent, &mut client.affinity);
             let served = serve_until_paused(

@@ -19,7 +19,9 @@ use ringmain_protocol::{decode, versions};
 use ringmain_security::audit;
 use ringmain_security::delegation::ActiveToken;
 use ringmain_security::listener::ListenerSecurity;
-use ringmain_security::sasl::{Login, LoginError, Mechanism, ServerExchange, ServerStep};
+use ringmain_security::sasl::{
+    ActiveUser, Login, LoginError, Mechanism, ServerExchange, ServerStep,
+};
 
 /// What to do with a frame.
 pub enum Verdict {
@@ -82,6 +84,8 @@ pub struct SaslLogin {
     expires_at: Option<Instant>,
     /// The last delegation token that the connection has logged in with. A re-authentication as a user keeps it.
     token: Option<ActiveToken>,
+    /// Set once the connection has logged in with a user's SCRAM password.
+    user: Option<ActiveUser>,
 }
 
 pub struct SaslSession {
@@ -110,8 +114,18 @@ impl SaslSession {
         self.identity.as_ref()?.login.token.as_ref()
     }
 
-    /// Only SCRAM takes delegation tokens, and re-authentication keeps the mechanism.
-    pub(super) fn can_have_token(&self) -> bool {
+    /// Why the client may no longer use the session, if its token or its user is gone.
+    pub(super) fn revocation(&self) -> Option<&'static str> {
+        let login = &self.identity.as_ref()?.login;
+        if login.token.as_ref().is_some_and(ActiveToken::has_ended) {
+            return Some("the session's delegation token has expired or been revoked");
+        }
+        let is_deleted = login.user.as_ref().is_some_and(ActiveUser::is_deleted);
+        is_deleted.then_some("the session's user has been deleted")
+    }
+
+    /// Only SCRAM has stored users and delegation tokens, and re-authentication keeps the mechanism.
+    pub(super) fn is_revocable(&self) -> bool {
         (self.identity.as_ref()).is_some_and(|it| matches!(it.login.mechanism, Mechanism::Scram(_)))
     }
 
@@ -174,10 +188,11 @@ impl SaslSession {
         let key = frame.first_chunk().map(|it| i16::from_be_bytes(*it));
         let is = |api: ApiKey| key == Some(api as i16);
         // Only the steps that succeed leave this state.
-        let verdict = match std::mem::replace(&mut self.state, State::Failed) {
-            _ if self.delegation_token().is_some_and(ActiveToken::has_ended) => {
-                Err("the session's delegation token has expired or been revoked".to_owned())
-            }
+        let state = std::mem::replace(&mut self.state, State::Failed);
+        if let Some(reason) = self.revocation() {
+            return Handled::Decided(Verdict::Close(reason.to_owned()));
+        }
+        let verdict = match state {
             State::LoggedIn => match self.identity.as_ref().and_then(|it| it.login.expires_at) {
                 Some(_) if is(ApiKey::SaslHandshake) => self.handshake(frame),
                 Some(end) if Instant::now() > end => {
@@ -330,13 +345,19 @@ impl SaslSession {
             self.listener.current().session_lifetime_max(mechanism),
         ];
         let lifetime = limits.into_iter().flatten().min();
-        let former_token = self.identity.take().and_then(|it| it.login.token);
+        let former = self.identity.take().map(|it| it.login);
+        let (former_token, former_user) = former.map_or((None, None), |it| (it.token, it.user));
+        let has_password =
+            matches!(mechanism, Mechanism::Scram(_)) && login.delegation_token.is_none();
+        let name = (login.principal.strip_prefix("User:")).filter(|_| has_password);
+        let user = former_user.or_else(|| name.map(|it| self.listener.active_user(it)));
         self.identity = Some(Identity {
             principal: login.principal.into(),
             login: SaslLogin {
                 mechanism,
                 expires_at: lifetime.and_then(|it| Instant::now().checked_add(it)),
                 token: login.delegation_token.or(former_token),
+                user,
             },
         });
         self.state = State::LoggedIn;

@@ -23,7 +23,6 @@ use ringmain_io::socket::Socket;
 use ringmain_io::workers::{self, Lane};
 use ringmain_observability::ShardMetrics;
 use ringmain_observability::request_trace::now_ns;
-use ringmain_security::delegation::ActiveToken;
 use ringmain_security::listener::ListenerSecurity;
 use ringmain_security::{ANONYMOUS, audit};
 
@@ -136,13 +135,13 @@ impl<S: Service<File>> Session<S> {
         self.sasl.as_ref()?.borrow().login()
     }
 
-    pub(crate) fn can_have_token(&self) -> bool {
-        (self.sasl.as_ref()).is_some_and(|it| it.borrow().can_have_token())
+    pub(crate) fn is_revocable(&self) -> bool {
+        (self.sasl.as_ref()).is_some_and(|it| it.borrow().is_revocable())
     }
 
-    pub(crate) fn has_token_ended(&self) -> bool {
-        let sasl = self.sasl.as_ref().map(RefCell::borrow);
-        sasl.is_some_and(|it| it.delegation_token().is_some_and(ActiveToken::has_ended))
+    /// As [`SaslSession::revocation`].
+    pub(crate) fn revocation(&self) -> Option<&'static str> {
+        self.sasl.as_ref()?.borrow().revocation()
     }
 
     /// As [`SaslSession::resume`].

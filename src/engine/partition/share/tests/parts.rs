@@ -227,6 +227,7 @@ fn dead_letters_have_kafkas_headers_and_a_copy_if_it_fits() {
             partition: 4,
             ranges: vec![range],
             originals: originals.clone(),
+            is_compacted: false,
         };
         let batch = letters.build(1000, TimestampMs(0));
         let end = batch.offsets.last().unwrap().next();
@@ -259,6 +260,7 @@ fn three_letters(originals: [Vec<u8>; 2]) -> LetterBatch {
             delivery_count: 1,
         }],
         originals: originals.concat().into(),
+        is_compacted: false,
     };
     letters.build(10_000, TimestampMs(0))
 }
@@ -285,7 +287,37 @@ fn refused_letters_are_halved_and_a_single_one_loses_its_copy() {
     assert_eq!(copies(&halves[1]), [(3, true)]);
     let bare = halves[1].fallbacks(TimestampMs(0)).remove(0);
     assert_eq!(copies(&bare), [(3, false)]);
+    assert_eq!(bare.uncopied, [Offset(3)]);
     assert!(bare.fallbacks(TimestampMs(0)).is_empty());
+}
+
+#[test]
+fn a_letter_for_a_compacted_topic_has_a_key_and_is_no_tombstone() {
+    let letter = |value: &[u8]| {
+        let letters = Letters {
+            group: "g".into(),
+            topic: "t".into(),
+            partition: 4,
+            ranges: vec![Archiving {
+                offsets: Offset(1)..Offset(2),
+                cause: Cause::Rejected,
+                delivery_count: 1,
+            }],
+            originals: batch_at(0, 1, value).into(),
+            is_compacted: true,
+        };
+        letters.build(1000, TimestampMs(0))
+    };
+    let (copied, too_large) = (letter(b"a"), letter(&[0; 2000]));
+    assert!(copied.uncopied.is_empty());
+    for bare in [copied.fallbacks(TimestampMs(7)).remove(0), too_large] {
+        let contents = BatchContents::read(&bare.bytes).unwrap();
+        let record = contents.records().next().unwrap().unwrap();
+        assert_eq!(record.key, Some(&b"t:4:1:g"[..]));
+        assert_eq!(record.value, Some(&b""[..]));
+        assert_eq!(bare.uncopied, [Offset(1)]);
+        assert!(bare.fallbacks(TimestampMs(9)).is_empty());
+    }
 }
 
 #[test]
