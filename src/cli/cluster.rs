@@ -277,7 +277,7 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     report.relaxed_flush = relaxed_flush::find(&mut cluster, &info, &settings);
     report.add_settings(settings);
     report.warnings.extend(registry_warnings);
-    report.reassignments = running.map(|it| progress(&cluster, &info.brokers, &it));
+    report.reassignments = running.map(|it| progress(&cluster, &info, &it));
     if let Some(mut replication) = replication {
         replication.name_topics(&info, || {
             let client = availability::connect_separately(&cluster, &home);

@@ -13,6 +13,7 @@ use super::reassignments::TopicPartition;
 use super::responses::{skip_throttle_time, text};
 use super::topics::topic_name;
 use super::{Client, ClientError};
+use ringmain_cluster::planner::{Dir, FileSystems};
 use ringmain_protocol::dir_details::{DirDetails, TAG};
 use ringmain_protocol::wire::WireError;
 
@@ -29,6 +30,32 @@ pub struct DescribedDir {
     pub futures: BTreeMap<TopicPartition, u64>,
     /// Only from Ringmain.
     pub details: Option<DirDetails>,
+}
+
+impl DescribedDir {
+    /// Whether it is online and not cordoned.
+    pub fn takes_replicas(&self) -> bool {
+        self.error_code == 0 && !self.details.as_ref().is_some_and(|it| it.is_cordoned)
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.usable_bytes == Some(0) || self.details.as_ref().is_some_and(|it| it.is_full)
+    }
+}
+
+/// The space of one node's directories.
+pub fn file_systems<'a>(dirs: impl IntoIterator<Item = &'a DescribedDir>) -> FileSystems {
+    let described = dirs.into_iter().map(|dir| {
+        let details = dir.details.as_ref();
+        let space = dir.total_bytes.zip(dir.usable_bytes);
+        let reserved_bytes = details.map_or(0, |it| it.reserved_bytes);
+        let known = space.map(|(total, free)| Dir {
+            released_bytes: details.map_or(0, |it| it.released_bytes),
+            ..Dir::new(total, reserved_bytes, free, dir.takes_replicas())
+        });
+        (known.unwrap_or_default(), details.and_then(|it| it.device))
+    });
+    FileSystems::new(&Vec::from_iter(described))
 }
 
 impl Client {

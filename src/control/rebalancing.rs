@@ -1,6 +1,7 @@
 //! Automatic repair and balancing between nodes and disks: runs the [`Balancer`] while this node is the controller, and
 //! measures a broker's load for it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::time::sleep;
@@ -10,12 +11,13 @@ use ringmain_base::PartitionKey;
 use ringmain_base::log::info;
 use ringmain_base::time::monotonic_now;
 use ringmain_cluster::balancing::Balancer;
-use ringmain_cluster::balancing::reports::{LoadReport, ReplicaLoad, Reporter};
+use ringmain_cluster::balancing::reports::{CopyReport, LoadReport, ReplicaLoad, Reporter};
 use ringmain_cluster::plane::Event;
-use ringmain_cluster::planner::relieve_within;
+use ringmain_cluster::planner::{FileSystems, relieve_within};
 use ringmain_cluster::{ControlHandle, MetadataImage};
 use ringmain_config::rebalance::{Mode, RebalanceConfig};
 use ringmain_io::tasks::{spawn, spawn_blocking};
+use ringmain_placement::log_dirs::copies::{self, Reading};
 use ringmain_placement::log_dirs::{DirIndex, LogDirs};
 use ringmain_status::AdminState;
 
@@ -56,7 +58,54 @@ pub struct LoadMonitor {
 
 impl LoadMonitor {
     pub fn start(self) {
-        spawn(async { _ = Arc::new(self).run().await });
+        let this = Arc::new(self);
+        let other = Arc::clone(&this);
+        spawn(async { _ = this.run().await });
+        spawn(async { _ = other.run_copy_meters().await });
+    }
+
+    /// Reads the replicas once a second while partitions are being reassigned.
+    async fn run_copy_meters(self: Arc<Self>) -> Option<()> {
+        loop {
+            let changed = self.state.changed();
+            if self.state.image().reassignments().next().is_none() {
+                self.dirs.copies.record(&[], monotonic_now());
+                changed.await;
+                continue;
+            }
+            let this = Arc::clone(&self);
+            spawn_blocking(move || this.read_copies()).await.ok()?;
+            sleep(copies::INTERVAL).await;
+        }
+    }
+
+    fn read_copies(&self) {
+        let (image, node) = (self.state.image(), self.state.node_id());
+        let is_paused = self.state.rebalance_config().is_paused;
+        let readings = image.reassignments().filter_map(|(key, running)| {
+            let partition = image.partition(key)?.1;
+            let reading = Reading {
+                key,
+                leader: partition.leader,
+                is_paused: is_paused && running.automatic.is_some(),
+                position: None,
+                is_damaged: false,
+            };
+            partition.replicas.contains(&node).then_some((key, reading))
+        });
+        let mut readings: BTreeMap<_, _> = readings.collect();
+        for shard in self.state.metrics().shards() {
+            let snapshot = shard.snapshots().latest();
+            for (key, reading) in &mut readings {
+                if let Some(replica) = snapshot.partitions.get(*key) {
+                    let received = replica.traffic.in_bytes + replica.traffic.replication_in_bytes;
+                    reading.position = reading.position.max(Some((replica.end_offset, received)));
+                    reading.is_damaged |= !replica.gaps.is_empty() || replica.damaged.is_some();
+                }
+            }
+        }
+        let readings = Vec::from_iter(readings.into_values());
+        self.dirs.copies.record(&readings, monotonic_now());
     }
 
     async fn run(self: Arc<Self>) -> Option<()> {
@@ -80,26 +129,33 @@ impl LoadMonitor {
         if !may_move {
             self.dirs.moves.cancel_automatic();
         }
-        if !reporter.is_due(now, &self.dirs.loads(&config), &config.rebalance) {
+        let file_systems = self.dirs.file_systems(&config);
+        if !reporter.is_due(now, &file_systems.dirs, &config.rebalance) {
             return None;
         }
         let is_moving = || !self.dirs.moves.all().is_empty();
         // In this order, a replica that leaves a directory meanwhile is seen there, as moving or as released.
         let measured = LoadReport {
-            replicas: self.replicas()?,
+            replicas: self.replicas(&file_systems)?,
             has_disk_moves: is_moving(),
-            dirs: self.dirs.loads(&config),
+            dirs: self.dirs.file_systems(&config).dirs,
+            copies: CopyReport {
+                throttle: config.throttles.reassignment,
+                replicas: (image.automatic_moves())
+                    .map(|it| (it.0, self.dirs.copies.activity(it.0)))
+                    .collect(),
+            },
         };
         let mut report = reporter.report(now, measured);
         if may_move && !report.has_disk_moves {
-            self.relieve_disks(&report, &image, &config.rebalance);
+            self.relieve_disks((&report, &file_systems), &image, &config.rebalance);
         }
         report.has_disk_moves |= is_moving();
         Some(report)
     }
 
     /// `None` until every core has measured its replicas.
-    fn replicas(&self) -> Option<Vec<ReplicaLoad>> {
+    fn replicas(&self, file_systems: &FileSystems) -> Option<Vec<ReplicaLoad>> {
         let (homes, mut replicas) = (self.dirs.homes(), Vec::new());
         for shard in self.state.metrics().shards() {
             let snapshot = shard.snapshots().latest();
@@ -111,7 +167,7 @@ impl LoadMonitor {
                 };
                 Some(ReplicaLoad {
                     key,
-                    dir: homes.dir_of(key)?.0,
+                    dir: file_systems.first_dir(homes.dir_of(key)?.0.into()) as u16,
                     size_bytes: it.size_bytes,
                     written: it.traffic.in_bytes + it.traffic.replication_in_bytes,
                     read: it.traffic.out_bytes,
@@ -122,7 +178,12 @@ impl LoadMonitor {
     }
 
     /// Leaves a replica whose disk move has failed to the controller.
-    fn relieve_disks(&self, report: &LoadReport, image: &MetadataImage, config: &RebalanceConfig) {
+    fn relieve_disks(
+        &self,
+        (report, file_systems): (&LoadReport, &FileSystems),
+        image: &MetadataImage,
+        config: &RebalanceConfig,
+    ) {
         let failures = self.dirs.moves.failures();
         let movable = report.replicas.iter().filter_map(|it| {
             let topic = image.topic_by_id(it.key.topic_id)?;
@@ -134,6 +195,10 @@ impl LoadMonitor {
         let movable: Vec<_> = movable.collect();
         let sizes = Vec::from_iter(movable.iter().map(|(_, it)| (it.dir.into(), it.size_bytes)));
         for (index, to) in relieve_within(&report.dirs, &sizes, config.disk) {
+            let open = file_systems.open_dirs(to);
+            let Some(&to) = open.get(index % open.len().max(1)) else {
+                continue;
+            };
             let ((topic, replica), to) = (movable[index], DirIndex(to as u16));
             info!(
                 topic = &*topic.name,

@@ -71,6 +71,10 @@ impl PartitionSnapshots {
         self.with_losses_count -= usize::from(former.is_some_and(|it| it.has_losses()));
     }
 
+    pub fn get(&self, key: PartitionKey) -> Option<&PartitionSnapshot> {
+        self.all.get(&key)
+    }
+
     pub fn count(&self) -> usize {
         self.count
     }

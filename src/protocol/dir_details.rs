@@ -14,6 +14,8 @@ pub struct DirDetails {
     pub holds_metadata: bool,
     pub is_cordoned: bool,
     pub is_full: bool,
+    /// The device number of its file system. The directories of a node that have the same one share their space.
+    pub device: Option<u64>,
     /// The part of the total size that the file system keeps for root.
     pub reserved_bytes: u64,
     /// The broker refuses appends when less than about this is free.
@@ -26,6 +28,9 @@ pub struct DirDetails {
     pub replica_count: usize,
     /// Failed disk moves of its replicas. Each is listed until the replica is asked to move again.
     pub failed_moves: Vec<FailedMove>,
+    /// Its replicas of the partitions that are being reassigned.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reassigning: Vec<ReassigningReplica>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,4 +38,35 @@ pub struct FailedMove {
     /// `topic-0`
     pub partition: String,
     pub reason: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReassigningReplica {
+    pub topic: String,
+    pub partition: i32,
+    /// Whether the controller has started the reassignment.
+    pub is_automatic: bool,
+    pub activity: ReplicaActivity,
+}
+
+/// What a broker measures of its replica of a partition that is being reassigned. Brokers also send it to the
+/// controller, in an encoding that allows no further field.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaActivity {
+    /// The recent rate of appends: by producers on the leader, and by the copy on a new replica. `None` at first.
+    pub bytes_per_second: Option<u64>,
+    /// The time since the last append, or since the measurement began.
+    pub idle_seconds: u64,
+    /// Set while a throttle of this broker is what limits the copy.
+    pub throttling: Option<Throttling>,
+    /// The replica has a damaged or missing segment.
+    pub is_damaged: bool,
+    pub is_paused: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Throttling {
+    pub bytes_per_second: u64,
+    /// The number of copies that share the rate.
+    pub copies: u64,
 }

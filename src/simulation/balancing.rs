@@ -99,7 +99,7 @@ impl Broker {
                 true,
             )],
             replicas,
-            has_disk_moves: false,
+            ..LoadReport::default()
         }
     }
 }
@@ -129,9 +129,16 @@ impl World {
                 before.is_none_or(|it| it.automatic.is_some()),
                 "a user's reassignment is touched: {before:?} is now {running:?}"
             );
+            // Only the second copy of a partition that was down to one may cost a rack.
+            let is_alone =
+                |it: &MetadataImage| it.partition(key).is_some_and(|it| it.1.isr.len() <= 1);
+            let racks_before = plan.rack_count_of(before.map_or(original, |it| &it.target));
+            let is_rescue = goal == Goal::Repair && (is_alone(former) || is_alone(image));
             assert!(
                 target.len() == original.len()
-                    && plan.rack_count_of(target) >= plan.rack_count_of(original),
+                    && (is_rescue
+                        || plan.rack_count_of(target)
+                            >= racks_before.min(plan.rack_count_of(original))),
                 "an automatic move lowers durability: {running:?}"
             );
             for added in target.iter().filter(|it| running.adds(**it)) {

@@ -121,7 +121,7 @@ fn pinned_seeds_reach_every_event() {
 
 #[test]
 #[ignore = "gate"]
-fn a_rolling_restart_and_an_outage_start_no_copy() {
+fn a_rolling_restart_starts_no_copy_and_an_outage_only_a_second_one() {
     let script = Script::start(Plan {
         balancing: Some(BalancingPlan {
             mode: "repair",
@@ -135,14 +135,15 @@ fn a_rolling_restart_and_an_outage_start_no_copy() {
         script.run_for(TIMEOUT_MS / 2);
         script.heal();
     }
+    assert_eq!(script.trace.count_of("repair"), 0);
     [1, 2].into_iter().for_each(|it| script.power_off(it));
     script.run_for(3 * TIMEOUT_MS);
     assert_eq!(script.image().balancing().hold, Some(Hold::Outage));
-    assert_eq!(script.trace.count_of("repair"), 0);
-    script.start_node(NodeId(2));
-    script.run_until("node 1 is replaced", || {
-        !script.partition(script.key).replicas.contains(&NodeId(1))
-    });
     assert_eq!(script.trace.count_of("repair"), 1);
+    assert_eq!(script.partition(script.key).isr.len(), 2);
+    script.run_until("the outage has ended, and both nodes are replaced", || {
+        (script.partition(script.key).replicas.iter()).all(|it| it.0 > 2)
+    });
+    assert_eq!(script.trace.count_of("repair"), 2);
     script.finish();
 }

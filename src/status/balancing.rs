@@ -15,6 +15,8 @@ use ringmain_config::rebalance::{DISK_PERCENT_MAX, ENABLE, LEADER_RACKS, Mode, R
 
 /// The kind of its problems.
 pub const KIND: &str = "rebalance_blocked";
+/// The kind of the problem that partitions are in fewer racks than they could be.
+pub const RACK_SPREAD_KIND: &str = "rack_spread";
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct BalancingStatus {
@@ -26,10 +28,47 @@ pub struct BalancingStatus {
     /// The copies that are running or planned.
     pub pending_partitions: usize,
     pub pending_bytes: u64,
-    pub seconds_left: u64,
+    /// `None` while a copy waits for something, so that no end is in sight.
+    pub seconds_left: Option<u64>,
     pub blocked: Vec<Blocked>,
     /// The brokers that new partitions avoid.
     pub nearly_full_brokers: Vec<i32>,
+    /// 0.5.0 does not send it.
+    #[serde(default)]
+    pub partitions_in_too_few_racks: usize,
+}
+
+/// The form in `/v1/status`. The commands of 0.5.0 fail on a `seconds_left` of null, so it is 0 there, as in the
+/// metadata.
+pub(super) mod in_node_status {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::{BalancingStatus, known_seconds};
+
+    pub fn serialize<S: Serializer>(
+        status: &Option<BalancingStatus>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let status = status.clone().map(|it| BalancingStatus {
+            seconds_left: it.seconds_left.or(Some(0)),
+            ..it
+        });
+        status.serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<BalancingStatus>, D::Error> {
+        let status = Option::<BalancingStatus>::deserialize(deserializer)?;
+        Ok(status.map(|it| BalancingStatus {
+            seconds_left: known_seconds(it.seconds_left.unwrap_or(0), it.pending_partitions),
+            ..it
+        }))
+    }
+}
+
+fn known_seconds(stored: u64, pending_partitions: usize) -> Option<u64> {
+    (stored > 0 || pending_partitions == 0).then_some(stored)
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -61,7 +100,8 @@ impl BalancingStatus {
             moves: moves.collect(),
             pending_partitions: state.pending_partitions,
             pending_bytes: state.pending_bytes,
-            seconds_left: state.seconds_left,
+            seconds_left: known_seconds(state.seconds_left, state.pending_partitions),
+            partitions_in_too_few_racks: image.partitions_in_too_few_racks(),
             blocked: state.blocked.clone(),
             nearly_full_brokers: nearly_full.iter().map(|it| it.0).collect(),
         }
@@ -86,7 +126,30 @@ impl BalancingStatus {
             );
             warning(format!("The disks of node {id} are nearly full"), action, Some(*id))
         });
-        hold.into_iter().chain(blocked).chain(unrelieved).collect()
+        let all = hold.into_iter().chain(blocked).chain(unrelieved);
+        all.chain(self.rack_spread_problem(commands)).collect()
+    }
+
+    fn rack_spread_problem(&self, commands: &Commands) -> Option<Problem> {
+        let count = Some(self.partitions_in_too_few_racks as u64).filter(|it| *it > 0)?;
+        let summary = format!(
+            "{} in fewer racks than the cluster allows",
+            counted(count, "partition")
+        );
+        let rebalance = commands.of("cluster rebalance");
+        let remedy = match self.mode == Mode::Off || self.is_paused {
+            true => format!("Run {rebalance}."),
+            false => format!(
+                "The cluster spreads them once its nodes have been up for a while; {rebalance} does it now."
+            ),
+        };
+        let action = format!("{remedy} To keep a topic where it is, set its {ENABLE}=false.");
+        Some(Problem::new(
+            Severity::Warning,
+            RACK_SPREAD_KIND,
+            summary,
+            action,
+        ))
     }
 
     pub(super) fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -101,11 +164,6 @@ impl BalancingStatus {
                 "Bytes that the running and planned automatic moves have yet to copy",
                 self.pending_bytes,
             ),
-            (
-                "rebalance_remaining_seconds",
-                "Estimated time until the running and planned automatic moves end",
-                self.seconds_left,
-            ),
         ];
         for (name, help, value) in gauges {
             ConstGauge::new(value).encode(encoder.encode_descriptor(
@@ -115,6 +173,13 @@ impl BalancingStatus {
                 MetricType::Gauge,
             )?)?;
         }
+        let seconds_left = self.seconds_left.map_or(f64::NAN, |it| it as f64);
+        ConstGauge::new(seconds_left).encode(encoder.encode_descriptor(
+            "rebalance_remaining_seconds",
+            "Estimated time until the running and planned automatic moves end; NaN while a copy waits",
+            None,
+            MetricType::Gauge,
+        )?)?;
         let moves = |goal| self.moves.iter().filter(|it| it.goal == goal).count();
         let blocked = |goal| self.blocked.iter().filter(|it| it.goal == goal).count();
         let families: [(_, _, &dyn Fn(Goal) -> usize); 2] = [
@@ -152,7 +217,7 @@ fn of_hold(hold: Hold, commands: &Commands) -> Option<Problem> {
         ),
         Hold::Outage => (
             "over a quarter of the brokers, or a whole rack, are down",
-            "Start them. If they are gone for good, replace or decommission them.".to_owned(),
+            "Start them. If they are gone for good, replace or decommission them. Meanwhile, only partitions that are down to one copy are repaired.".to_owned(),
         ),
         Hold::StopPermit | Hold::AwaitsReports => return None,
     };
@@ -188,7 +253,7 @@ pub fn of_blocked(blocked: &Blocked, commands: &Commands) -> Problem {
             "the replicas would be in fewer racks",
             format!(
                 "Add a node to that rack. {} accepts fewer racks.",
-                commands.of(&format!("cluster decommission {node}"))
+                commands.of(&format!("cluster decommission {node} --allow-fewer-racks"))
             ),
         ),
         Obstacle::NoSpace => (

@@ -41,7 +41,7 @@ pub struct ClusterStatus {
     pub differing_settings: Vec<DifferingSetting>,
     pub cordoned_brokers: Vec<i32>,
     /// 0.3.0 and 0.4.0 do not send it.
-    #[serde(default)]
+    #[serde(default, with = "super::balancing::in_node_status")]
     pub balancing: Option<BalancingStatus>,
     pub(crate) reassigning_partitions: Vec<String>,
     /// This node's replicas that are outside their ISR.

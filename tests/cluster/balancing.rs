@@ -13,9 +13,9 @@ use crate::scaling::assert_refused;
 use crate::support::batch::Batch;
 use crate::support::skip;
 
-const FAST: (&str, &str) = ("ringmain.rebalance.node.timeout.ms", "2000");
+pub const FAST: (&str, &str) = ("ringmain.rebalance.node.timeout.ms", "2000");
 
-fn replicas(cluster: &Cluster, topic: &str) -> Vec<Vec<i32>> {
+pub fn replicas(cluster: &Cluster, topic: &str) -> Vec<Vec<i32>> {
     let topics = cluster.brokers_up().next().unwrap().metadata().topics;
     let topic = topics
         .iter()
@@ -25,7 +25,7 @@ fn replicas(cluster: &Cluster, topic: &str) -> Vec<Vec<i32>> {
 }
 
 #[track_caller]
-fn wait_status(cluster: &Cluster, parts: &[&str]) {
+pub fn wait_status(cluster: &Cluster, parts: &[&str]) {
     let line = format!(
         "cluster status --all --admin {}",
         cluster[1].address(ADMIN_PORT)

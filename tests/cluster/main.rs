@@ -66,6 +66,7 @@ mod slow_disks;
 mod sole_replicas;
 mod startup;
 mod status;
+mod stuck_repairs;
 mod tiering;
 mod unusable_settings;
 mod versions;

@@ -177,6 +177,7 @@ fn is_new(report: &Report, problem: &Reported) -> bool {
         | "short_internal_topic"
         | "fragile_quorum"
         | balancing::KIND
+        | balancing::RACK_SPREAD_KIND
         | differing_settings::KIND
         | missing_records::KIND => false,
         // Metadata leaves out the topics that the user may not describe. The console counts them.

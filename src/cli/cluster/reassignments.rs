@@ -77,13 +77,29 @@ pub fn run(args: &ReassignmentsArgs) -> Result<(), Failure> {
     if let Some(rate) = args.throttle {
         throttle::set(&mut cluster, rate)?;
     }
+    let measure = |cluster: &mut Cluster| -> Result<_, Failure> {
+        let info = cluster.with_failover(|it| it.info())?;
+        Ok(progress(cluster, &info, &running))
+    };
+    let mut moves = measure(&mut cluster)?;
     if args.watch {
-        watch::wait(&mut cluster, &running)?;
-        watch::verify(&mut cluster, &running)?;
+        let awaited = running.iter().zip(&moves).map(|((name, change), it)| {
+            let (change, is_automatic) = (change.clone(), it.is_automatic);
+            (
+                name.clone(),
+                watch::Awaited {
+                    change,
+                    is_automatic,
+                },
+            )
+        });
+        watch::wait(&mut cluster, awaited.collect())?.verify()?;
         elect(&mut cluster, &running.keys().cloned().collect::<Vec<_>>())?;
+        moves = measure(&mut cluster)?;
     }
-    let brokers = cluster.with_failover(Cluster::live_brokers)?;
-    let mut moves = progress(&cluster, &brokers, &running);
+    if args.watch || args.cancel {
+        moves.iter_mut().for_each(|it| it.outlook = None);
+    }
     let admin = match locate(args.admin.as_deref(), &args.connect, &mut cluster) {
         Err(_) if args.admin.is_none() => None,
         located => located?,

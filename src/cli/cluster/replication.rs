@@ -64,6 +64,7 @@ impl Replication {
         let fenced = controllers.filter(|it| it.state == BrokerState::Fenced);
         self.quorum.controller.is_none()
             || !self.short_internal_topics.is_empty()
+            || (self.balancing.as_ref()).is_some_and(|it| it.partitions_in_too_few_racks > 0)
             || fenced.chain(&self.fenced_brokers).any(is_voter)
     }
 }

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::reassign::report::Report;
 use crate::reassign::snapshot::Snapshot;
-use crate::reassign::{MoveArgs, execute};
+use crate::reassign::{Job, MoveArgs, check, execute};
 use ringmain_base::text::counted;
 use ringmain_client::Cluster;
 use ringmain_cluster::planner;
@@ -61,17 +61,23 @@ struct NodeArgs {
 pub(super) fn rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
     let mut cluster = args.connect.connect()?;
     let snapshot = Snapshot::take(&mut cluster)?;
-    let plan = planner::rebalance(&snapshot.layout)
-        .map_err(|reason| Failure::run(format!("cannot rebalance: {reason}")))?;
+    let job = Job {
+        plan: &|snapshot| {
+            planner::rebalance(&snapshot.layout)
+                .map_err(|reason| Failure::run(format!("cannot rebalance: {reason}")))
+        },
+        in_scope: &|_, it| !it.is_automatic,
+    };
     let limit = snapshot.layout.limits.relieved();
     for (id, node) in snapshot.layout.nodes.iter().filter(|_| !args.moves.json) {
-        if !node.dirs.is_empty() && node.dirs.iter().all(|it| it.exceeds(limit)) {
+        let mut open = node.dirs.iter().filter(|it| it.takes_replicas).peekable();
+        if open.peek().is_some() && open.all(|it| it.exceeds(limit)) {
             print_notice(&format!(
                 "node {id} gets no replicas for balance: its disks are over {limit} % full; see `{DISK_PERCENT_MAX}`"
             ));
         }
     }
-    execute(&mut cluster, &snapshot, &plan, &args.moves, |_| true)?.print(args.moves.json)
+    execute(&mut cluster, &snapshot, &job, &args.moves)?.print(args.moves.json)
 }
 
 /// Cordons a node, and moves its replicas away, if possible to `successor`.
@@ -87,17 +93,18 @@ pub(super) fn empty(
     };
     let mut snapshot = Snapshot::take(cluster)?;
     snapshot.node(id)?;
-    let mut plan = plan_for(&snapshot)?;
     if !moves.dry_run {
+        check(&snapshot, &plan_for(&snapshot)?, moves)?;
         connect.target(cluster).announce();
         cluster.with_failover(|it| it.home().set_cordoned(id, true))?;
         // Plan again: until now, the node could still get replicas of new topics.
         snapshot = Snapshot::take(cluster)?;
-        plan = plan_for(&snapshot)?;
     }
-    execute(cluster, &snapshot, &plan, moves, |it| {
-        snapshot.has_replica(it, id)
-    })
+    let job = Job {
+        plan: &plan_for,
+        in_scope: &|snapshot, it| snapshot.has_replica(it, id),
+    };
+    execute(cluster, &snapshot, &job, moves)
 }
 
 pub(super) fn decommission(

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::Report;
 use super::problems::{self, Entry};
 use super::replication::Replication;
-use crate::reassign::report::{balancing_text, running_text};
+use crate::reassign::report::{balancing_text, running_summary, running_text};
 use ringmain_base::compact::{CollectCompact, SortCompact};
 use ringmain_base::text::{counted, listed, printable};
 use ringmain_command::{Column, Listing};
@@ -344,7 +344,7 @@ impl Page<'_> {
             [] => String::new(),
             moves if self.is_brief && moves.len() > ITEMS_MAX => {
                 self.is_shortened = true;
-                format!("{} being moved", counted(moves.len() as u64, "partition"))
+                running_summary(moves)
             }
             moves => running_text(moves),
         }

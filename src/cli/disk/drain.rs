@@ -117,6 +117,9 @@ fn plan(disks: &[Disk], source: usize, allowed: &[String]) -> Result<Plan, Strin
     let mut free: Vec<u64> = (targets.iter())
         .map(|it| it.dir.usable_bytes.unwrap_or(u64::MAX))
         .collect();
+    // Directories on one file system draw on the free space of the first of them.
+    let file_systems = ringmain_client::disks::file_systems(targets.iter().map(|it| &it.dir));
+    let shared = |index| file_systems.first_dir(index);
     let mut counts: BTreeMap<(usize, &str), usize> = BTreeMap::new();
     for (index, target) in targets.iter().enumerate() {
         for (topic, _) in target.dir.replicas.keys() {
@@ -129,10 +132,14 @@ fn plan(disks: &[Disk], source: usize, allowed: &[String]) -> Result<Plan, Strin
     for (name, bytes) in replicas {
         let copied = |index: usize| targets[index].dir.futures.get(name).copied();
         let missing = |index| bytes.saturating_sub(copied(index).unwrap_or(0));
-        let fitting = (0..targets.len()).filter(|index| free[*index] > missing(*index));
+        let fitting = (0..targets.len()).filter(|index| free[shared(*index)] > missing(*index));
         let best = fitting.min_by_key(|index| {
             let count = counts.get(&(*index, name.0.as_str())).copied();
-            (copied(*index).is_none(), count, Reverse(free[*index]))
+            (
+                copied(*index).is_none(),
+                count,
+                Reverse(free[shared(*index)]),
+            )
         });
         let Some(index) = best else {
             return Err(format!(
@@ -142,7 +149,7 @@ fn plan(disks: &[Disk], source: usize, allowed: &[String]) -> Result<Plan, Strin
                 show_bytes(*bytes)
             ));
         };
-        free[index] -= missing(index);
+        free[shared(index)] -= missing(index);
         *counts.entry((index, &name.0)).or_default() += 1;
         plan.insert(name.clone(), move_of(name, *bytes, targets[index]));
     }
@@ -279,6 +286,22 @@ mod tests {
             dir,
             is_cordoned: false,
         }
+    }
+
+    #[test]
+    fn directories_on_one_file_system_share_their_room() {
+        let disks = |devices: [u64; 2]| {
+            let target = |path, device| {
+                let mut target = disk(path, 60, &[]);
+                target.dir.total_bytes = Some(100);
+                target.dir.details.get_or_insert_default().device = Some(device);
+                target
+            };
+            let source = disk("/a", 0, &[(0, 50), (1, 40)]);
+            [source, target("/b", devices[0]), target("/c", devices[1])]
+        };
+        assert!(plan(&disks([1, 2]), 0, &[]).is_ok());
+        assert!(plan(&disks([1, 1]), 0, &[]).is_err());
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Plans and running moves as text and JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use indicatif::HumanDuration;
 use serde::Serialize;
 
 use super::snapshot::Snapshot;
@@ -10,7 +11,7 @@ use crate::topic::joined;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::text::counted;
 use ringmain_base::units::show_bytes;
-use ringmain_client::reassignment_progress::Move;
+use ringmain_client::reassignment_progress::{Move, Outlook};
 use ringmain_client::reassignments::Reassignments;
 use ringmain_cluster::planner::Goal;
 use ringmain_command::output::{print_json, print_lines};
@@ -21,35 +22,72 @@ use ringmain_status::balancing::BalancingStatus;
 const ROWS_MAX: usize = 40;
 
 pub(crate) fn moves_text(moves: &[Move]) -> String {
-    let columns = [
+    let has_goals = moves.iter().any(|it| it.goal.is_some());
+    let mut columns = vec![
         Column::Text("PARTITION"),
         Column::Text("FROM"),
         Column::Text("TO"),
         Column::Number("COPY"),
-        Column::Text("GOAL"),
     ];
-    let shown = columns.len() - usize::from(moves.iter().all(|it| it.goal.is_none()));
-    let mut listing = Listing::new(&columns[..shown]);
-    for it in moves.iter().take(ROWS_MAX) {
+    columns.extend(has_goals.then_some(Column::Text("GOAL")));
+    columns
+        .extend((moves.iter().any(|it| it.outlook.is_some())).then_some(Column::Text("PROGRESS")));
+    let mut listing = Listing::new(&columns);
+    for it in most_urgent_first(moves).into_iter().take(ROWS_MAX) {
         let copied = it
             .copied_bytes
             .map(|bytes| format!("{} of ", show_bytes(bytes)));
-        listing.row(
-            [
-                format!("{}-{}", it.topic, it.partition),
-                joined(&it.from),
-                joined(&it.to),
-                copied.unwrap_or_default() + &show_bytes(it.copy_bytes),
-                it.goal.unwrap_or("-").to_owned(),
-            ]
-            .into_iter()
-            .take(shown),
-        );
+        let mut row = vec![
+            format!("{}-{}", it.topic, it.partition),
+            joined(&it.from),
+            joined(&it.to),
+            copied.unwrap_or_default() + &show_bytes(it.copy_bytes),
+        ];
+        row.extend(has_goals.then(|| it.goal.unwrap_or("-").to_owned()));
+        row.extend(it.outlook.map(outlook_text));
+        listing.row(row);
     }
     match moves.len().saturating_sub(ROWS_MAX) {
         0 => listing.text(),
         more => format!("{}\nand {more} more; --json lists all", listing.text()),
     }
+}
+
+/// Moves that wait come first, so that a shortened list has them.
+fn most_urgent_first(moves: &[Move]) -> Vec<&Move> {
+    let (waiting, others): (Vec<_>, Vec<_>) = moves.iter().partition(|it| it.wait().is_some());
+    [waiting, others].concat()
+}
+
+fn outlook_text(outlook: Outlook) -> String {
+    match outlook {
+        Outlook::Copying {
+            bytes_per_second,
+            seconds_left,
+        } => format!(
+            "{}/s, about {} left",
+            show_bytes(bytes_per_second),
+            HumanDuration(Duration::from_secs(seconds_left))
+        ),
+        Outlook::Waiting(wait) => wait.to_string(),
+    }
+}
+
+/// One line for many running moves: the state of one that waits, or else of the one that takes longest.
+pub(crate) fn running_summary(moves: &[Move]) -> String {
+    let urgency = |it: &&Move| match it.outlook {
+        Some(Outlook::Copying { seconds_left, .. }) => (false, seconds_left),
+        _ => (it.wait().is_some(), 0),
+    };
+    let slowest = moves.iter().max_by_key(urgency).and_then(|it| {
+        let state = outlook_text(it.outlook?);
+        Some(format!(
+            "; the slowest is {}-{}: {state}",
+            it.topic, it.partition
+        ))
+    });
+    let count = counted(moves.len() as u64, "partition");
+    format!("{count} being moved{}", slowest.unwrap_or_default())
 }
 
 pub(crate) fn running_text(moves: &[Move]) -> String {
@@ -75,10 +113,13 @@ pub(crate) fn balancing_text(status: &BalancingStatus) -> String {
         _ if status.is_paused => ", paused".to_owned(),
         0 => String::new(),
         count => format!(
-            "; {} of {} to copy, in about {}",
+            "; {} of {} to copy, {}",
             show_bytes(status.pending_bytes),
             counted(count, "partition"),
-            indicatif::HumanDuration(Duration::from_secs(status.seconds_left))
+            status.seconds_left.map_or_else(
+                || "with no end in sight while a copy waits".to_owned(),
+                |it| format!("in about {}", HumanDuration(Duration::from_secs(it)))
+            )
         ),
     };
     format!("automatic moves: {mode}{state}")
@@ -164,6 +205,26 @@ impl Report {
 
     pub(crate) fn without_moves(snapshot: &Snapshot, dry_run: bool) -> Self {
         Self::new(snapshot, &Reassignments::new(), dry_run)
+    }
+
+    /// Adds the report of a further plan of the same command.
+    pub(crate) fn append(&mut self, later: Self) {
+        let again = BTreeSet::from_iter(later.moves.iter().map(|it| (&it.topic, it.partition)));
+        self.moves
+            .retain(|it| !again.contains(&(&it.topic, it.partition)));
+        self.moves.extend(later.moves);
+        self.copy_bytes = (self.moves.iter().map(|it| it.copy_bytes)).fold(0, u64::saturating_add);
+        for node in later.nodes {
+            if let Some(known) = self.nodes.iter_mut().find(|it| it.id == node.id) {
+                known.after = node.after;
+            }
+        }
+        self.leaders_elected += later.leaders_elected;
+        for warning in later.warnings {
+            if !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
+            }
+        }
     }
 
     pub(crate) fn is_up(&self, node: i32) -> bool {

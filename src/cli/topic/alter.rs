@@ -60,9 +60,9 @@ pub(super) fn run(args: &AlterArgs) -> Result<(), Failure> {
         }
         return replication_factor::change(&mut cluster, &names, factor.into(), &args.moves);
     }
-    if args.moves.dry_run || args.moves.throttle.is_some() {
+    if args.moves.dry_run || args.moves.throttle.is_some() || args.moves.allow_fewer_racks {
         return Err(Failure::usage(
-            "--dry-run and --throttle need --replication-factor",
+            "--dry-run, --throttle and --allow-fewer-racks need --replication-factor",
         ));
     }
     let set = args.config.iter().cloned();

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::reassign::snapshot::Snapshot;
-use crate::reassign::{MoveArgs, execute};
+use crate::reassign::{Job, MoveArgs, execute};
 use ringmain_cluster::planner::{self, Partition};
 use ringmain_command::{ConnectArgs, Failure};
 
@@ -54,10 +54,15 @@ pub(super) fn run(args: &MoveTopicArgs) -> Result<(), Failure> {
     for id in nodes {
         snapshot.node(*id)?;
     }
-    let plan = planner::move_topic(&snapshot.layout, topic, args.partition, nodes)
-        .map_err(|reason| Failure::run(format!("cannot move `{topic}`: {reason}")))?;
+    let job = Job {
+        plan: &|snapshot| {
+            planner::move_topic(&snapshot.layout, topic, args.partition, nodes)
+                .map_err(|reason| Failure::run(format!("cannot move `{topic}`: {reason}")))
+        },
+        in_scope: &|_, it| is_named(it),
+    };
     if !args.moves.dry_run {
         args.connect.target(&mut cluster).announce();
     }
-    execute(&mut cluster, &snapshot, &plan, &args.moves, is_named)?.print(args.moves.json)
+    execute(&mut cluster, &snapshot, &job, &args.moves)?.print(args.moves.json)
 }

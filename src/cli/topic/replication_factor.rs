@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::Failure;
 use crate::reassign::snapshot::Snapshot;
-use crate::reassign::{MoveArgs, execute};
+use crate::reassign::{Job, MoveArgs, execute};
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::schema_ids::SCHEMAS_TOPIC;
 use ringmain_client::Cluster;
@@ -30,8 +30,14 @@ pub(super) fn change(
         cluster.with_failover(|it| it.topic(topic))?;
     }
     // The planner's reason names the partition.
-    let plan = planner::set_replication_factor(&snapshot.layout, topics, factor)
-        .map_err(|reason| refuse("", reason))?;
+    let job = Job {
+        plan: &|snapshot| {
+            planner::set_replication_factor(&snapshot.layout, topics, factor)
+                .map_err(|reason| refuse("", reason))
+        },
+        in_scope: &|_, it| topics.contains(&&*it.name.0),
+    };
+    let plan = (job.plan)(&snapshot)?;
     let moved = (plan.moves.iter()).map(|it| &snapshot.layout.partitions[it.index]);
     let lowered = moved.filter(|it| it.replicas.len() > factor);
     let lowered: BTreeSet<&str> = lowered.map(|it| &*it.name.0).collect_compact();
@@ -40,8 +46,7 @@ pub(super) fn change(
             return Err(refuse(&format!(" of `{topic}`"), reason));
         }
     }
-    let is_named = |it: &planner::Partition| topics.contains(&&*it.name.0);
-    execute(cluster, &snapshot, &plan, args, is_named)?.print(args.json)
+    execute(cluster, &snapshot, &job, args)?.print(args.json)
 }
 
 fn why_not_lower(

@@ -15,11 +15,13 @@ use kafka_protocol::protocol::Encodable;
 
 use super::{Found, Gap, Survey, response_of};
 use crate::TopicInfo;
+use crate::disks::{DescribedDir, read_dirs};
 use crate::fetch_response::{LEADER_FETCH_VERSION, parse_fetch_response};
 use crate::responses::{read_structs, skip_throttle_time};
-use crate::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, PartitionSizes, read_log_dirs, topic_name};
+use crate::topics::{EARLIEST, EARLIEST_LOCAL, LATEST, read_log_dirs, topic_name};
 use crate::transactions::{OpenTransaction, read_producers};
 use ringmain_base::compact::CollectCompact;
+use ringmain_protocol::dir_details;
 use ringmain_protocol::wire::WireError;
 
 /// The fetch size limit per node. A larger first batch is still returned whole.
@@ -127,9 +129,11 @@ impl Survey<'_> {
         )
     }
 
-    /// The sizes of all replicas, by node. A node that does not respond is left out.
-    pub fn replica_sizes(&mut self) -> BTreeMap<i32, PartitionSizes> {
-        let request = DescribeLogDirsRequest::default().with_topics(None);
+    /// The directories of each node, with their details. A node that does not respond is left out.
+    pub fn dirs(&mut self) -> BTreeMap<i32, Vec<DescribedDir>> {
+        let request = DescribeLogDirsRequest::default()
+            .with_topics(None)
+            .with_unknown_tagged_field(dir_details::TAG, Bytes::new());
         let requests = self
             .addresses
             .keys()
@@ -139,11 +143,11 @@ impl Survey<'_> {
             ApiKey::DescribeLogDirs,
             LOG_DIRS_VERSION,
             requests,
-            |body| Ok(read_log_dirs(body, LOG_DIRS_VERSION)?.0.sizes),
+            |body| Ok(read_dirs(body, LOG_DIRS_VERSION)?.1),
         );
         responses
             .into_iter()
-            .filter_map(|(node, sizes)| Some((node, sizes.ok()?)))
+            .filter_map(|(node, dirs)| Some((node, dirs.ok()?)))
             .collect_compact()
     }
 

@@ -8,6 +8,7 @@
 //!
 //! **Invariant:** it changes only partitions without a reassignment, and reassignments that it has marked as its own.
 
+pub mod progress;
 pub mod reports;
 mod round;
 mod survey;
@@ -23,6 +24,7 @@ use crate::controller::stop_permit::StopPermit;
 use crate::image::balancing::{Automatic, BALANCING_LEVEL, BalancingState, Hold};
 use crate::image::{MetadataImage, NO_LEADER, Reassignment};
 use crate::planner::{self, Goal, Goals, Plan};
+use progress::{Pace, Transfer, Wait};
 use reports::LoadReport;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::{NodeId, PartitionKey};
@@ -62,8 +64,8 @@ pub struct Balancer {
     checked: Option<(Duration, BTreeSet<PartitionKey>)>,
     /// The version of the last image whose leader racks needed nothing.
     ordered_in: Option<i64>,
-    /// When a plan last found the cluster balanced.
-    balanced_at: Option<Duration>,
+    /// When a plan last found nothing to improve, and whether it looked at more than the rack spread.
+    balanced_at: Option<(Duration, bool)>,
     is_busy: bool,
 }
 
@@ -101,7 +103,8 @@ impl Balancer {
             false => image.balancing().clone(),
         };
         self.timers.submitted = steps.iter().map(|it| it.key).collect_compact();
-        self.is_busy = !steps.is_empty() || (copies(image).next().is_some() && !config.is_paused);
+        let is_copying = copies(seen).iter().any(RunningCopy::holds_slots);
+        self.is_busy = !steps.is_empty() || (is_copying && !config.is_paused);
         let is_supported = image.supports_metadata_level(BALANCING_LEVEL);
         // Reports alone must not end downgrades while the mode is off.
         let may_report = mode != Mode::Off || *image.balancing() != BalancingState::default();
@@ -176,6 +179,7 @@ impl Balancer {
             || dir.is_some_and(|it| it.exceeds(config.disk.repair()))
     }
 
+    /// Why no copy at all may start. An outage is not among these reasons, since it lets some repairs through.
     fn hold(&self, seen: &Observation, config: &RebalanceConfig) -> Option<Hold> {
         let age_max = config.interval() * REPORT_INTERVALS_MAX;
         let has_reported =
@@ -183,7 +187,6 @@ impl Balancer {
         let mut brokers = seen.image.brokers().map(|it| it.id);
         match () {
             () if config.is_paused => Some(Hold::Paused),
-            () if self.timers.is_outage => Some(Hold::Outage),
             () if self.timers.is_permit_held(seen) => Some(Hold::StopPermit),
             () if brokers.any(|it| seen.image.is_active(it) && !has_reported(it)) => {
                 Some(Hold::AwaitsReports)
@@ -202,17 +205,28 @@ impl Balancer {
     ) -> BalancingState {
         let (image, now, timers) = (&*seen.image, seen.now, &self.timers);
         let hold = self.hold(seen, config);
-        let may_copy = mode != Mode::Off && hold.is_none();
+        let may_rescue = mode != Mode::Off && hold.is_none();
+        let may_copy = may_rescue && !timers.is_outage;
+        let hold = match timers.is_outage && !config.is_paused {
+            true => Some(Hold::Outage),
+            false => hold,
+        };
+        let overdue = |is_allowed: bool, after_outage| match is_allowed {
+            true => timers.overdue(now, config, after_outage),
+            false => BTreeSet::new(),
+        };
         let is_needed =
             !timers.overdue(now, config, false).is_empty() || !timers.nearly_full.is_empty();
         let goals = Goals {
-            dead_nodes: match may_copy {
-                true => timers.overdue(now, config, true),
-                false => BTreeSet::new(),
-            },
+            dead_nodes: overdue(may_copy, true),
+            silent_nodes: overdue(may_rescue, false),
+            spreads: may_copy && has_several_racks(image) && timers.are_nodes_steady(now, config),
             balances: may_copy && mode == Mode::Continuous && timers.is_settled(now, config),
         };
-        let is_balanced = (self.balanced_at).is_some_and(|at| now < at + config.settling_time());
+        let optimizes = goals.spreads || goals.balances;
+        let is_balanced = (self.balanced_at).is_some_and(|(at, has_balanced)| {
+            now < at + config.settling_time() && (has_balanced || !goals.balances)
+        });
         let has_racks = || {
             image
                 .topics()
@@ -222,14 +236,15 @@ impl Balancer {
         let hold = hold.filter(|_| is_needed && mode != Mode::Off);
         if is_ordered
             && !(may_copy && is_needed)
-            && (is_balanced || !goals.balances)
+            && goals.silent_nodes.is_empty()
+            && (is_balanced || !optimizes)
             && image.automatic_moves().next().is_none()
         {
             self.ordered_in = Some(image.version());
             let mut blocked = image.balancing().blocked.clone();
             blocked.retain(|it| match it.goal {
                 Goal::LeaderRack => has_racks(),
-                Goal::RackSpread => goals.balances,
+                Goal::RackSpread => goals.spreads,
                 _ => false,
             });
             return BalancingState {
@@ -238,15 +253,16 @@ impl Balancer {
                 ..BalancingState::default()
             };
         }
-        let survey = Survey::take(seen, timers, config.disk, may_copy);
+        let survey = Survey::take(seen, timers, config, may_copy);
         let plan = planner::automatic(&survey.layout, &goals);
         let is_done = plan.moves.is_empty() && image.automatic_moves().next().is_none();
         self.ordered_in = is_done.then(|| image.version());
-        self.balanced_at = (is_done && goals.balances).then_some(now);
-        let state = round::estimate(image, &survey, &plan, config);
+        self.balanced_at = (is_done && optimizes).then_some((now, goals.balances));
+        let copies = copies(seen);
+        let state = round::estimate(seen, (&survey, &plan), &copies, config);
         if !config.is_paused {
             steps.extend(round::rate_changes(image, &survey, config));
-            steps.extend(starts(image, &survey, &plan, config));
+            steps.extend(starts(image, (&survey, &plan), &copies, config));
         }
         BalancingState {
             hold,
@@ -256,18 +272,56 @@ impl Balancer {
     }
 }
 
-/// The nodes of each automatic move that is copying: its leader, and its destinations that are not in sync. A move that
-/// only waits for other replicas must not hold up the rest.
-fn copies(image: &MetadataImage) -> impl Iterator<Item = Vec<NodeId>> {
-    image.automatic_moves().filter_map(|(key, running, _)| {
-        let partition = image.partition(key)?.1;
-        let added = running
-            .target
-            .iter()
-            .filter(|it| running.adds(**it) && !partition.isr.contains(it));
-        let nodes = Vec::from_iter(added.chain([&partition.leader]).copied());
-        (nodes.len() > 1 && partition.leader != NO_LEADER).then_some(nodes)
-    })
+/// A destination of an automatic move that is not in sync yet.
+struct RunningCopy {
+    key: PartitionKey,
+    leader: NodeId,
+    destination: NodeId,
+    pace: Result<Pace, Wait>,
+}
+
+impl RunningCopy {
+    /// Whether it counts towards the limits on concurrent copies. A copy that is stuck must not hold up the rest.
+    fn holds_slots(&self) -> bool {
+        !self.pace.is_err_and(Wait::is_fault)
+    }
+}
+
+/// The copies of one partition are adjacent.
+fn copies(seen: &Observation) -> Vec<RunningCopy> {
+    let (image, mut copies) = (&*seen.image, Vec::new());
+    for (key, running, _) in image.automatic_moves() {
+        let Some((_, partition)) = image.partition(key) else {
+            continue;
+        };
+        let activity = |node| {
+            let report = seen.loads.get(&node);
+            (report.and_then(|it| it.copies.replicas.get(&key).copied())).unwrap_or_default()
+        };
+        let leader = partition.leader;
+        let added = running.target.iter().copied();
+        for destination in added.filter(|it| running.adds(*it) && !partition.isr.contains(it)) {
+            let transfer = Transfer {
+                leader: (leader != NO_LEADER).then(|| (leader.0, activity(leader))),
+                destination: destination.0,
+                is_up: image.is_active(destination),
+                is_full: image.is_disk_full(destination),
+                activity: activity(destination),
+            };
+            copies.push(RunningCopy {
+                key,
+                leader,
+                destination,
+                pace: transfer.pace(),
+            });
+        }
+    }
+    copies
+}
+
+fn has_several_racks(image: &MetadataImage) -> bool {
+    let mut racks = image.brokers().map(|it| &it.rack);
+    (racks.next()).is_some_and(|first| racks.any(|it| it != first))
 }
 
 /// The brokers that have no space for new partitions. One stays so until a move could go there, or while it does not
@@ -292,15 +346,17 @@ fn nearly_full_brokers(seen: &Observation, config: &RebalanceConfig) -> BTreeSet
 /// The planned moves that the limits allow now.
 fn starts(
     image: &MetadataImage,
-    survey: &Survey,
-    plan: &Plan,
+    (survey, plan): (&Survey, &Plan),
+    copies: &[RunningCopy],
     config: &RebalanceConfig,
 ) -> Vec<Step> {
     let (mut busy, mut count, mut reorders) = (BTreeMap::<i32, usize>::new(), 0, 0);
-    for nodes in copies(image) {
-        nodes
-            .iter()
-            .for_each(|it| *busy.entry(it.0).or_default() += 1);
+    let active = Vec::from_iter(copies.iter().filter(|it| it.holds_slots()));
+    for of_move in active.chunk_by(|one, other| one.key == other.key) {
+        let destinations = of_move.iter().map(|it| it.destination);
+        for node in destinations.chain([of_move[0].leader]) {
+            *busy.entry(node.0).or_default() += 1;
+        }
         count += 1;
     }
     let mut steps = Vec::new();

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::planner::Dir;
 use ringmain_base::PartitionKey;
 use ringmain_config::rebalance::RebalanceConfig;
+use ringmain_protocol::dir_details::ReplicaActivity;
 
 /// A node with many replicas reports less often, by up to this factor, unless its disks change quickly.
 pub(super) const INTERVALS_MAX: u32 = 6;
@@ -19,10 +20,22 @@ const REPLICAS_PER_INTERVAL: usize = 1_000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadReport {
+    /// Each file system once; see [`FileSystems`](crate::planner::FileSystems).
     pub dirs: Vec<Dir>,
     pub replicas: Vec<ReplicaLoad>,
     /// Whether replicas are moving between the node's disks, which may make other moves unnecessary.
     pub has_disk_moves: bool,
+    /// The last field of its message. Release 0.5.0 does not send it, and ignores it.
+    #[serde(deserialize_with = "crate::reports::trailing")]
+    pub copies: CopyReport,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyReport {
+    /// The node's limit for all reassignments, in bytes per second.
+    pub throttle: Option<u64>,
+    /// Its replicas of the partitions that move automatically.
+    pub replicas: BTreeMap<PartitionKey, ReplicaActivity>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

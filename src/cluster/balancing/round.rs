@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::progress::Wait;
 use super::survey::Survey;
+use super::{Observation, RunningCopy};
 use crate::controller::draft::{Drafts, PartitionDraft};
 use crate::controller::elect_leaders;
 use crate::controller::reassign::check_cancellation;
@@ -144,16 +146,19 @@ pub(super) fn rate_changes(
 
 /// Sums up the running and planned copies.
 pub(super) fn estimate(
-    image: &MetadataImage,
-    survey: &Survey,
-    plan: &Plan,
+    seen: &Observation,
+    (survey, plan): (&Survey, &Plan),
+    copies: &[RunningCopy],
     config: &RebalanceConfig,
 ) -> BalancingState {
     let partitions = &survey.layout.partitions;
-    let running = image.automatic_moves().filter_map(|(key, running, _)| {
-        let added = running.target.iter().filter(|it| running.adds(**it));
-        Some((survey.index_of(key)?, Vec::from_iter(added.map(|it| it.0))))
-    });
+    let running = seen
+        .image
+        .automatic_moves()
+        .filter_map(|(key, running, _)| {
+            let added = running.target.iter().filter(|it| running.adds(**it));
+            Some((survey.index_of(key)?, Vec::from_iter(added.map(|it| it.0))))
+        });
     let planned = plan.moves.iter().map(|it| {
         let added =
             (it.target.iter().copied()).filter(|id| !partitions[it.index].replicas.contains(id));
@@ -172,10 +177,29 @@ pub(super) fn estimate(
             }
         }
     }
-    state.seconds_left = bytes_of
-        .into_values()
-        .max()
-        .unwrap_or(0)
-        .div_ceil(config.rate.max(1));
+    let is_waiting = |it: &RunningCopy| it.pace.is_err_and(|it| it != Wait::Measurement);
+    if config.is_paused || copies.iter().any(is_waiting) {
+        return state;
+    }
+    let seconds = bytes_of.into_iter().map(|((node, receives), bytes)| {
+        let node = NodeId(node?);
+        let own = copies.iter().filter(|it| match receives {
+            true => it.destination == node,
+            false => it.leader == node,
+        });
+        let throttle = seen.loads.get(&node).and_then(|it| it.copies.throttle);
+        let limit = config.rate.min(throttle.unwrap_or(u64::MAX));
+        let rate = measured_rate(own).map_or(limit, |it| it.min(limit));
+        (rate > 0).then(|| bytes.div_ceil(rate).max(1))
+    });
+    let seconds: Option<Vec<u64>> = seconds.collect();
+    state.seconds_left = seconds.into_iter().flatten().max().unwrap_or(0);
     state
+}
+
+/// By how much these copies together outrun their producers. One that is not measured yet counts as an average one.
+fn measured_rate<'a>(copies: impl Iterator<Item = &'a RunningCopy> + Clone) -> Option<u64> {
+    let gains = (copies.clone()).filter_map(|it| Some(it.pace.ok()?.gain_per_second));
+    let sum = gains.clone().fold(0, u64::saturating_add);
+    (sum.saturating_mul(copies.count() as u64)).checked_div(gains.count() as u64)
 }

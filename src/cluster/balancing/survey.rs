@@ -10,7 +10,7 @@ use crate::links::Phase;
 use crate::planner::{Goal, Layout, Node, Obstacle, Partition, Stored};
 use ringmain_base::id_map::IdMap;
 use ringmain_base::{NodeId, PartitionKey, TopicId};
-use ringmain_config::rebalance::{DiskLimits, RebalanceConfig};
+use ringmain_config::rebalance::RebalanceConfig;
 
 pub(super) struct Survey {
     pub layout: Layout,
@@ -32,10 +32,15 @@ fn pin_of(image: &MetadataImage, topic: &TopicImage) -> Option<Obstacle> {
 
 impl Survey {
     /// `relieves` says whether nearly full directories are to give up replicas.
-    pub fn take(seen: &Observation, timers: &Timers, limits: DiskLimits, relieves: bool) -> Self {
+    pub fn take(
+        seen: &Observation,
+        timers: &Timers,
+        config: &RebalanceConfig,
+        relieves: bool,
+    ) -> Self {
         let mut this = Self {
             layout: Layout {
-                limits,
+                limits: config.disk,
                 ..Layout::default()
             },
             keys: Vec::new(),
@@ -44,6 +49,11 @@ impl Survey {
             fill_rates: BTreeMap::new(),
         };
         (seen.image.topics()).for_each(|topic| this.add_topic(&seen.image, topic, timers));
+        for key in timers.last_copies(seen, config) {
+            if let Some(index) = this.index_of(key) {
+                this.layout.partitions[index].needs_second_copy = true;
+            }
+        }
         this.add_nodes(seen, timers, relieves);
         this.add_replicas(seen);
         this
@@ -65,11 +75,13 @@ impl Survey {
                 name: (topic.name.to_string(), key.partition),
                 replicas: ids(running.map_or(&partition.replicas, |it| &it.target)),
                 in_sync: ids(&partition.isr),
+                min_in_sync: 0,
                 leader: has_leader.then_some(partition.leader.0),
                 leader_racks: Arc::clone(&leader_racks),
                 is_moving: running.is_some(),
                 is_automatic: running.is_some_and(|it| it.automatic.is_some()),
                 pinned: pinned.or_else(|| timers.pin_of(key)),
+                needs_second_copy: false,
                 size_bytes: 0,
                 traffic: 0,
                 stored: Vec::new(),

@@ -1,6 +1,6 @@
 use uuid::Uuid;
 
-use super::reports::{ReplicaLoad, Reporter};
+use super::reports::{CopyReport, ReplicaLoad, Reporter};
 use super::*;
 use crate::controller::draft::{Drafts, PartitionDraft};
 use crate::controller::reassign::{self, Reassignments};
@@ -14,6 +14,7 @@ use ringmain_base::TopicId;
 use ringmain_base::versions::{METADATA_LEVELS, VersionRange};
 use ringmain_config::Endpoint;
 use ringmain_config::rebalance::{DiskLimits, LEADER_RACKS, MODE};
+use ringmain_protocol::dir_details::ReplicaActivity;
 
 const GB: u64 = 1 << 30;
 const MINUTE: Duration = Duration::from_secs(60);
@@ -35,6 +36,8 @@ struct Cluster {
     produce_rate: u64,
     copy_rate: u64,
     copies: usize,
+    /// What all nodes report of the copies.
+    measured: CopyReport,
 }
 
 fn key(partition: i32) -> PartitionKey {
@@ -116,6 +119,7 @@ impl Cluster {
             produce_rate: 0,
             copy_rate: 0,
             copies: 0,
+            measured: CopyReport::default(),
         }
     }
 
@@ -226,6 +230,12 @@ impl Cluster {
             )],
             replicas,
             has_disk_moves: false,
+            copies: CopyReport {
+                replicas: (self.measured.replicas.clone().into_iter())
+                    .filter(|it| self.image.partition(it.0).unwrap().1.leader != node)
+                    .collect(),
+                ..self.measured
+            },
         }
     }
 
@@ -266,6 +276,23 @@ impl Cluster {
 
     fn moving(&self) -> usize {
         self.image.automatic_moves().count()
+    }
+
+    /// Makes the new replicas of the running moves report this from now on.
+    fn measure(&mut self, bytes_per_second: u64, idle_seconds: u64) {
+        let activity = ReplicaActivity {
+            bytes_per_second: Some(bytes_per_second),
+            idle_seconds,
+            ..ReplicaActivity::default()
+        };
+        let running = self.image.automatic_moves();
+        self.measured.replicas = running.map(|it| (it.0, activity)).collect();
+    }
+
+    /// The number of replicas of each partition that are in sync.
+    fn in_sync(&self) -> Vec<usize> {
+        let partitions = &self.image.topic("t").unwrap().partitions;
+        partitions.iter().map(|it| it.isr.len()).collect()
     }
 
     fn obstacles(&self) -> Vec<(Goal, Obstacle)> {
@@ -311,7 +338,10 @@ fn a_new_controller_waits_the_whole_timeout_again() {
 #[test]
 fn an_outage_or_a_lost_rack_starts_no_copy_and_restarts_the_timers() {
     for racks in ["aaaaaa", "aabbccddee"] {
-        let mut cluster = Cluster::new(racks, racks.len() as i32, 10);
+        let mut cluster = Cluster::new(racks, racks.len() as i32, 1);
+        // The partition keeps two copies.
+        cluster.reassign(key(0), ids(&[1, 2, 3, 5]));
+        cluster.run(1);
         [1, 2].into_iter().for_each(|it| cluster.set_down(it, true));
         cluster.run(90);
         assert_eq!(cluster.image.balancing().hold, Some(Hold::Outage));
@@ -321,6 +351,94 @@ fn an_outage_or_a_lost_rack_starts_no_copy_and_restarts_the_timers() {
         cluster.run(5);
         assert_eq!(cluster.count(1), 0, "{racks}");
     }
+}
+
+#[test]
+fn an_outage_does_not_last_for_ever_and_leaves_no_partition_with_one_copy() {
+    let mut cluster = Cluster::new("aaaaaa", 6, 6);
+    [1, 2].into_iter().for_each(|it| cluster.set_down(it, true));
+    cluster.run(29);
+    assert_eq!(cluster.in_sync(), [1, 2, 3, 3, 2, 1]);
+    cluster.run(60);
+    assert_eq!(cluster.image.balancing().hold, Some(Hold::Outage));
+    assert_eq!(cluster.in_sync(), [2, 2, 3, 3, 2, 2]);
+    cluster.run(65);
+    assert_eq!(cluster.in_sync(), [3; 6]);
+}
+
+#[test]
+fn a_node_that_cannot_be_repaired_makes_no_outage_of_a_later_death() {
+    for has_failover in [false, true] {
+        let mut cluster = Cluster::new("abcbc", 3, 1);
+        cluster.reassign(key(0), ids(&[1, 2, 3, 4]));
+        cluster.run(1);
+        cluster.set_down(1, true);
+        cluster.run(35);
+        assert_eq!(cluster.obstacles(), [(Goal::Repair, Obstacle::RackSpread)]);
+        if has_failover {
+            (cluster.term, cluster.now) = (2, Duration::ZERO);
+            cluster.down_since.insert(NodeId(1), Duration::ZERO);
+        }
+        cluster.set_down(3, true);
+        cluster.run(32);
+        let counts = [3, 5].map(|it| cluster.count(it));
+        assert_eq!((cluster.image.balancing().hold, counts), (None, [0, 1]));
+    }
+}
+
+#[test]
+fn a_last_copy_gets_a_second_in_its_own_rack_and_the_spread_returns_with_the_racks() {
+    let mut cluster = Cluster::new("abcaaaaa", 3, 1);
+    cluster.set_down(2, true);
+    cluster.run(40);
+    cluster.set_down(3, true);
+    cluster.run(29);
+    assert_eq!(cluster.copies, 0);
+    cluster.run(60);
+    assert_eq!((cluster.copies, cluster.in_sync()), (1, vec![2]));
+    assert_eq!(cluster.image.partitions_in_too_few_racks(), 0);
+    [2, 3]
+        .into_iter()
+        .for_each(|it| cluster.set_down(it, false));
+    cluster.run(9);
+    assert_eq!(cluster.image.partitions_in_too_few_racks(), 1);
+    cluster.run(12);
+    assert_eq!([2, 3].map(|it| cluster.count(it)), [1, 1]);
+    assert_eq!(cluster.image.partitions_in_too_few_racks(), 0);
+}
+
+#[test]
+fn copies_that_make_no_progress_give_up_their_slots_and_the_estimate() {
+    let mut cluster = Cluster::new("aaaa", 3, 12);
+    cluster.finishes_copies = false;
+    cluster.set_down(1, true);
+    cluster.run(31);
+    let after_a_minute = |cluster: &mut Cluster| {
+        cluster.run(1);
+        (cluster.moving(), cluster.image.balancing().seconds_left)
+    };
+    cluster.measured.throttle = Some(4 << 20);
+    assert_eq!(after_a_minute(&mut cluster), (2, 3_072));
+    cluster.measure(1 << 20, 0);
+    assert_eq!(after_a_minute(&mut cluster), (2, 6_144));
+    cluster.measure(0, 60);
+    assert_eq!(after_a_minute(&mut cluster), (4, 0));
+}
+
+/// Release 0.5.0 ignores the bytes after a message.
+#[test]
+fn a_report_is_that_of_release_0_5_0_and_then_the_copies() {
+    let released = [0, 0, 1];
+    let mut report: LoadReport = postcard::from_bytes(&released).unwrap();
+    assert_eq!(report.copies, CopyReport::default());
+    report.copies.throttle = Some(9);
+    report
+        .copies
+        .replicas
+        .insert(key(0), ReplicaActivity::default());
+    let bytes = postcard::to_stdvec(&report).unwrap();
+    assert!(bytes.starts_with(&released));
+    assert_eq!(postcard::from_bytes(&bytes), Ok(report));
 }
 
 #[test]
@@ -637,7 +755,7 @@ fn a_report_has_rates() {
         let measured = LoadReport {
             dirs: vec![Dir::default()],
             replicas: replicas.to_vec(),
-            has_disk_moves: false,
+            ..LoadReport::default()
         };
         let report = reporter.report(Duration::from_secs(seconds), measured);
         report.replicas[0]
@@ -666,7 +784,7 @@ fn a_node_with_many_replicas_reports_early_when_it_has_released_much() {
     let report = LoadReport {
         dirs: dirs(0).into(),
         replicas: (0..3_000).map(replica).collect(),
-        has_disk_moves: false,
+        ..LoadReport::default()
     };
     reporter.report(Duration::ZERO, report);
     let is_due = |intervals: u32, released_bytes| {

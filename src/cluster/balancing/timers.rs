@@ -9,20 +9,30 @@ use std::time::Duration;
 use super::Observation;
 use crate::controller::stop_permit::StopPermit;
 use crate::image::MetadataImage;
-use crate::planner::Obstacle;
+use crate::image::balancing::Hold;
+use crate::planner::{Goal, Obstacle};
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::{NodeId, PartitionKey};
 use ringmain_config::rebalance::RebalanceConfig;
+
+/// An outage ends after this many node timeouts, since its nodes are then unlikely to return.
+const OUTAGE_TIMEOUTS: u32 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     image: Option<Arc<MetadataImage>>,
     /// The nodes that have replicas and are fenced or unregistered, each with the time since when it is silent.
     down_since: BTreeMap<NodeId, Duration>,
+    /// Those of them that count as gone for good, and so no longer as part of an outage.
+    written_off: BTreeSet<NodeId>,
+    /// The partitions that have a replica on a node that is down, and since when they have only one in sync.
+    alone_since: BTreeMap<PartitionKey, Duration>,
     outage_at: Duration,
     pub is_outage: bool,
     /// When a node was last down or has restarted.
     disturbed_at: Duration,
+    /// The same, without the nodes that are written off.
+    unsteady_at: Duration,
     user_move_at: Option<Duration>,
     moved_at: BTreeMap<PartitionKey, Duration>,
     /// When an automatic move ended without a change.
@@ -40,9 +50,23 @@ fn settled_replicas(image: &MetadataImage, key: PartitionKey) -> Option<&Vec<Nod
     running.or_else(|| Some(&image.partition(key)?.1.replicas))
 }
 
+/// The nodes whose repair a controller has begun or found blocked.
+fn nodes_under_repair(image: &MetadataImage) -> BTreeSet<NodeId> {
+    let blocked = image.balancing().blocked.iter();
+    let blocked = blocked.filter_map(|it| it.node.filter(|_| it.goal == Goal::Repair));
+    let repairs = image
+        .automatic_moves()
+        .filter(|it| it.2.goal == Goal::Repair);
+    let replaced = repairs.flat_map(|(_, running, _)| {
+        (running.original.iter().copied()).filter(move |it| !running.target.contains(it))
+    });
+    blocked.map(NodeId).chain(replaced).collect_compact()
+}
+
 impl Timers {
     pub fn advance(&mut self, seen: &Observation, config: &RebalanceConfig) {
-        self.follow_nodes(seen);
+        self.follow_nodes(seen, config);
+        self.follow_last_copies(seen);
         self.follow_moves(seen, config);
         self.follow_disks(seen, config);
         if let Some(permit) = StopPermit::last_in(&seen.image) {
@@ -52,7 +76,7 @@ impl Timers {
         self.image = Some(Arc::clone(&seen.image));
     }
 
-    fn follow_nodes(&mut self, seen: &Observation) {
+    fn follow_nodes(&mut self, seen: &Observation, config: &RebalanceConfig) {
         let (image, now) = (&*seen.image, seen.now);
         let holders = image
             .replica_counts()
@@ -68,23 +92,67 @@ impl Timers {
         self.down_since = down
             .map(|it| (it, since(it).unwrap_or(now)))
             .collect_compact();
+        // The death of the controller must not make an outage of itself and a node that died long ago.
+        if self.image.is_none() && image.balancing().hold != Some(Hold::Outage) {
+            self.written_off = nodes_under_repair(image);
+        }
+        self.written_off
+            .retain(|it| self.down_since.contains_key(it));
+        let down = self.down_since.iter();
+        let long_down = down.filter(|it| now >= *it.1 + config.node_timeout * OUTAGE_TIMEOUTS);
+        self.written_off.extend(long_down.map(|it| *it.0));
         self.is_outage = self.has_outage(image);
         if self.is_outage {
             self.outage_at = now;
         }
+        let dead = self.overdue(now, config, true);
+        self.written_off.extend(dead.into_iter().map(NodeId));
         let epoch = |image: &MetadataImage, node| image.registration(node).map(|it| it.epoch);
         let has_restarted =
             |node| (self.image.as_ref()).is_none_or(|it| epoch(it, node) != epoch(image, node));
-        if !self.down_since.is_empty() || image.brokers().any(|it| has_restarted(it.id)) {
+        let has_restart = image.brokers().any(|it| has_restarted(it.id));
+        if has_restart || !self.down_since.is_empty() {
             self.disturbed_at = now;
+        }
+        if has_restart || self.down_since.len() > self.written_off.len() {
+            self.unsteady_at = now;
         }
     }
 
+    fn follow_last_copies(&mut self, seen: &Observation) {
+        let former = std::mem::take(&mut self.alone_since);
+        if self.down_since.is_empty() {
+            return;
+        }
+        for topic in seen.image.topics() {
+            for (key, partition) in topic.keys().zip(&topic.partitions) {
+                let is_down = |it: &NodeId| self.down_since.contains_key(it);
+                if partition.isr.len() <= 1 && partition.replicas.iter().any(is_down) {
+                    let since = former.get(&key).copied().unwrap_or(seen.now);
+                    self.alone_since.insert(key, since);
+                }
+            }
+        }
+    }
+
+    /// The partitions that have been down to one copy for the node timeout, and are not getting another.
+    pub fn last_copies(&self, seen: &Observation, config: &RebalanceConfig) -> Vec<PartitionKey> {
+        let is_copied = |key: &PartitionKey| {
+            seen.image.reassignment(*key).is_some_and(|running| {
+                (running.target.iter()).any(|it| running.adds(*it) && seen.image.is_active(*it))
+            })
+        };
+        let alone = self.alone_since.iter();
+        let overdue = alone.filter(|it| seen.now >= *it.1 + config.node_timeout);
+        Vec::from_iter(overdue.map(|it| *it.0).filter(|it| !is_copied(it)))
+    }
+
     /// Whether several brokers are down, and they are over a quarter of all or a whole rack. Brokers that the operator
-    /// has given up, or that are down and empty, do not count.
+    /// has given up, that are written off, or that are down and empty, do not count.
     fn has_outage(&self, image: &MetadataImage) -> bool {
         let mut racks = BTreeMap::<_, (usize, usize)>::new();
-        for broker in image.brokers().filter(|it| !image.is_cordoned(it.id)) {
+        let counts = |node| !image.is_cordoned(node) && !self.written_off.contains(&node);
+        for broker in image.brokers().filter(|it| counts(it.id)) {
             let is_down = self.down_since.contains_key(&broker.id);
             let (down, all) = racks.entry(&broker.rack).or_default();
             *down += usize::from(is_down);
@@ -156,6 +224,11 @@ impl Timers {
 
     pub fn is_permit_held(&self, seen: &Observation) -> bool {
         (self.permit).is_some_and(|(it, at)| it.holds(&seen.image, seen.now.saturating_sub(at)))
+    }
+
+    /// Whether no node has restarted or been down for long enough, apart from those that are written off.
+    pub fn are_nodes_steady(&self, now: Duration, config: &RebalanceConfig) -> bool {
+        now >= self.unsteady_at + config.settling_time()
     }
 
     /// Whether nodes and users have left the cluster alone for long enough.

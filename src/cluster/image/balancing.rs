@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{MetadataImage, Overrides, Reassignment, TopicImage};
+use super::{MetadataImage, Overrides, PartitionImage, Reassignment, TopicImage};
 use crate::entries::MetadataEntry;
 use crate::planner::{Blocked, Goal};
 use ringmain_base::{NodeId, PartitionKey};
@@ -37,7 +37,7 @@ pub struct BalancingState {
     /// The copies that are running or planned.
     pub pending_partitions: usize,
     pub pending_bytes: u64,
-    /// At the throttled rate of the busiest node.
+    /// At the measured rate of the busiest node. 0 with pending partitions means that no end is in sight.
     pub seconds_left: u64,
 }
 
@@ -105,6 +105,32 @@ impl MetadataImage {
     /// Lower is better.
     pub(crate) fn leader_rank(&self, racks: &[String], node: NodeId) -> usize {
         rack_rank(racks, self.broker(node).and_then(|it| it.rack.as_deref()))
+    }
+
+    /// Counts the partitions that could be in more racks than they are, using brokers that are up and not cordoned.
+    /// Topics that are excluded from automatic moves do not count, since their placement is the user's choice.
+    pub fn partitions_in_too_few_racks(&self) -> usize {
+        let brokers = self.brokers();
+        let open = brokers.filter(|it| self.is_active(it.id) && !self.is_cordoned(it.id));
+        let open: BTreeSet<_> = open.map(|it| &it.rack).collect();
+        if open.len() < 2 {
+            return 0;
+        }
+        let is_narrow = |(key, partition): &(PartitionKey, &PartitionImage)| {
+            let replicas = (self.reassignment(*key)).map_or(&partition.replicas, |it| &it.original);
+            let racks = || {
+                replicas
+                    .iter()
+                    .filter_map(|it| Some(&self.broker(*it)?.rack))
+            };
+            racks()
+                .enumerate()
+                .any(|(at, rack)| racks().take(at).any(|it| it == rack))
+                && open.iter().any(|rack| racks().all(|it| it != *rack))
+        };
+        let topics = self.topics().filter(|it| self.allows_automatic_moves(it));
+        let partitions = topics.flat_map(|it| it.keys().zip(&it.partitions));
+        partitions.filter(is_narrow).count()
     }
 
     pub fn allows_automatic_moves(&self, topic: &TopicImage) -> bool {

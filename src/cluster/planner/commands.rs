@@ -23,8 +23,8 @@ pub fn rebalance(layout: &Layout) -> Result<Plan, String> {
     Ok(placement.into_plan())
 }
 
-/// Replaces each replica on `node`, and moves no others. The replicas go to `successor`, unless it has one of the
-/// partition already, lacks the space, or that would lower the rack spread.
+/// Replaces each replica on `node`, and others only if the move could not end without that. The replicas go to
+/// `successor`, unless it has one of the partition already, lacks the space, or that would lower the rack spread.
 pub fn decommission(layout: &Layout, node: i32, successor: Option<i32>) -> Result<Plan, String> {
     let mut placement = Placement::new(layout);
     placement.exclude(|id| id == node);
@@ -43,6 +43,7 @@ pub fn decommission(layout: &Layout, node: i32, successor: Option<i32>) -> Resul
             count => format!("{} has {count} replicas, and no other node can take one; add or start a node, or run `ringmain topic alter {} --replication-factor {}`", partition.label(), partition.name.0, count - 1),
         })?;
         placement.edit(index, Goal::Repair, |replicas| replicas[position] = to);
+        placement.restore_min_in_sync(index);
         if position == 0 && heir.is_none() {
             placement.choose_leader(index, Goal::Repair);
         }
@@ -92,6 +93,27 @@ pub fn move_topic(
 }
 
 impl Placement<'_> {
+    /// Replaces replicas on nodes that are down until the target can meet `min.insync.replicas`. Otherwise the move
+    /// would wait for their repair, while the controller repairs no partition that a user is moving.
+    fn restore_min_in_sync(&mut self, index: usize) {
+        let (layout, entry) = (self.layout, &self.entries[index]);
+        let is_down = |position: &usize| {
+            let node = layout.nodes.get(&self.nodes[entry.replicas[*position]].id);
+            node.is_none_or(|it| !it.is_up)
+        };
+        let down = Vec::from_iter((0..entry.replicas.len()).filter(is_down));
+        let up_count = entry.replicas.len() - down.len();
+        let mut missing = entry.partition.min_in_sync.saturating_sub(up_count);
+        for position in down {
+            if missing > 0
+                && let Ok(to) = self.safe_replacement(index, position, Limit::Repair)
+            {
+                self.edit(index, Goal::Repair, |replicas| replicas[position] = to);
+                missing -= 1;
+            }
+        }
+    }
+
     /// No step changes what an earlier step has reached, so a second run finds nothing to do.
     fn even_out(&mut self) {
         self.spread_over_racks();

@@ -1,5 +1,5 @@
-//! The goals that come before an even load, most urgent first. None lowers a partition's replication factor or rack
-//! spread, or fills a disk beyond its limit.
+//! The goals that come before an even load, most urgent first. None lowers a partition's replication factor, or fills
+//! a disk beyond its limit. Only the second copy of a partition that is down to one may lower its rack spread.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,18 +12,22 @@ use ringmain_base::compact::SortCompact;
 #[derive(Debug, Default)]
 pub struct Goals {
     pub dead_nodes: BTreeSet<i32>,
-    /// Whether to copy replicas for rack spread, leader racks and an even load.
+    /// The nodes that would count as dead without an outage. Only a partition that needs a second copy leaves them.
+    pub silent_nodes: BTreeSet<i32>,
+    /// Whether to copy replicas for rack spread.
+    pub spreads: bool,
+    /// Whether to copy replicas for leader racks and an even load.
     pub balances: bool,
 }
 
 /// Plans the controller's moves. A partition that cannot move does not hold up the others.
 pub fn automatic(layout: &Layout, goals: &Goals) -> Plan {
     let mut placement = Placement::new(layout);
-    placement.repair(&goals.dead_nodes);
+    placement.repair(goals);
     placement.relieve_disks();
     // Only a few moves start at a time, so each stage is planned on the result of those before it.
     let is_calm = |it: &Placement<'_>| goals.balances && !it.has_edits();
-    if is_calm(&placement) {
+    if goals.spreads && !placement.has_edits() {
         placement.spread_over_racks();
     }
     if is_calm(&placement) {
@@ -45,16 +49,22 @@ fn obstacle_of(partition: &Partition) -> Option<Obstacle> {
 
 impl Placement<'_> {
     /// Starts with the partitions that have the fewest copies, and then with the internal topics.
-    fn repair(&mut self, dead: &BTreeSet<i32>) {
+    fn repair(&mut self, goals: &Goals) {
+        let is_lost = |partition: &Partition, id: &i32| {
+            goals.dead_nodes.contains(id)
+                || (partition.needs_second_copy && goals.silent_nodes.contains(id))
+        };
         let mut affected = self.partitions();
         affected.retain(|(_, it)| {
-            (!it.is_moving || it.is_automatic) && it.replicas.iter().any(|id| dead.contains(id))
+            (!it.is_moving || it.is_automatic) && it.replicas.iter().any(|id| is_lost(it, id))
         });
         affected.sort_compact_by_key(|(_, it)| (it.in_sync.len(), !it.name.0.starts_with('_')));
         for (index, partition) in affected {
             let obstacle = obstacle_of(partition).filter(|it| *it != Obstacle::RecentlyMoved);
+            let mut failed = Vec::new();
             for (position, id) in partition.replicas.iter().enumerate() {
-                if !dead.contains(id) {
+                let has_enough = self.entries[index].is_edited && !goals.dead_nodes.contains(id);
+                if !is_lost(partition, id) || has_enough {
                     continue;
                 }
                 match obstacle.map_or_else(
@@ -62,8 +72,28 @@ impl Placement<'_> {
                     Err,
                 ) {
                     Ok(to) => self.edit(index, Goal::Repair, |replicas| replicas[position] = to),
-                    Err(obstacle) => self.block(Goal::Repair, obstacle, Some(*id), 1),
+                    Err(obstacle) => failed.push((position, obstacle)),
                 }
+            }
+            if partition.needs_second_copy
+                && obstacle.is_none()
+                && !self.entries[index].is_edited
+                && let Some(&(position, _)) = failed.last()
+            {
+                let fitting =
+                    (self.candidates(index)).filter(|it| self.fits(index, *it, Limit::Repair));
+                if let Some(to) = self.best_of(fitting, index, Some(position)) {
+                    self.edit(index, Goal::Repair, |replicas| replicas[position] = to);
+                    failed.pop();
+                }
+            }
+            for (position, obstacle) in failed {
+                self.block(
+                    Goal::Repair,
+                    obstacle,
+                    Some(partition.replicas[position]),
+                    1,
+                );
             }
         }
     }

@@ -10,7 +10,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 pub use commands::{decommission, move_topic, rebalance, set_replication_factor};
 pub use goals::{Goals, automatic};
 use ringmain_config::rebalance::DiskLimits;
-pub use space::{Dir, relieve_within};
+pub use space::{Dir, FileSystems, relieve_within};
 
 #[derive(Debug, Clone, Default)]
 pub struct Layout {
@@ -35,7 +35,7 @@ pub struct Node {
     pub is_cordoned: bool,
     /// All the node's disks are full or cordoned, so the controller would reject a move to it.
     pub is_full: bool,
-    /// Empty if the node's space is not known. It then has no limit.
+    /// As in [`FileSystems::dirs`]. Empty if the node's space is not known. It then has no limit.
     pub dirs: Vec<Dir>,
     /// The directories that must give up replicas.
     pub dirs_to_relieve: Vec<usize>,
@@ -47,6 +47,8 @@ pub struct Partition {
     /// The preferred leader comes first. During a reassignment, the target replicas.
     pub replicas: Vec<i32>,
     pub in_sync: Vec<i32>,
+    /// A move ends only when this many of its target replicas are in sync; 0 if not known.
+    pub min_in_sync: usize,
     pub leader: Option<i32>,
     pub size_bytes: u64,
     /// The bytes per second that its replicas append and that clients read; 0 if not known.
@@ -60,6 +62,8 @@ pub struct Partition {
     pub is_automatic: bool,
     /// Why automatic moves must leave it alone. A repair overrides [`Obstacle::RecentlyMoved`].
     pub pinned: Option<Obstacle>,
+    /// It has long been down to one copy. Neither an outage nor the rack spread may keep it from getting a second.
+    pub needs_second_copy: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -74,8 +78,8 @@ pub struct Plan {
     /// The most urgent first.
     pub moves: Vec<Move>,
     pub blocked: Vec<Blocked>,
-    /// The nodes that get replicas and may then be nearly full, each with the percentage of its fullest disk.
-    pub crowded: Vec<(i32, u64)>,
+    /// The nodes that get replicas, each with the percentage to which that may fill its fullest disk.
+    pub filled: Vec<(i32, u64)>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -149,6 +153,18 @@ impl Goal {
     }
 }
 
+impl Layout {
+    /// Whether the move leaves its partition in fewer racks, although the replication factor does not require that.
+    pub fn lowers_rack_spread(&self, change: &Move) -> bool {
+        let rack_count = |nodes: &[i32]| {
+            let racks = nodes.iter().map(|id| self.nodes.get(id)?.rack.as_deref());
+            BTreeSet::from_iter(racks).len()
+        };
+        let before = rack_count(&self.partitions[change.index].replicas);
+        rack_count(&change.target) < before.min(change.target.len())
+    }
+}
+
 impl Node {
     pub fn takes_replicas(&self) -> bool {
         self.is_up && !self.is_cordoned && !self.is_full
@@ -156,7 +172,7 @@ impl Node {
 }
 
 impl Partition {
-    fn label(&self) -> String {
+    pub fn label(&self) -> String {
         format!("{}-{}", self.name.0, self.name.1)
     }
 

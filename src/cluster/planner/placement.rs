@@ -364,12 +364,20 @@ impl<'a> Placement<'a> {
                 node,
                 partitions,
             });
-        let receivers = self.nodes.iter().filter(|it| it.space.planned_bytes > 0);
-        let percents = receivers.filter_map(|it| Some((it.id, it.space.final_percent()?)));
+        let mut largest_bytes = vec![0; self.nodes.len()];
+        for entry in self.edited.iter().map(|it| &self.entries[it.0]) {
+            let is_new = |it: &&usize| !entry.partition.replicas.contains(&self.nodes[**it].id);
+            for node in entry.replicas.iter().filter(is_new) {
+                largest_bytes[*node] = entry.partition.size_bytes.max(largest_bytes[*node]);
+            }
+        }
+        let receivers = self.nodes.iter().zip(largest_bytes).filter(|it| it.1 > 0);
+        let percents =
+            receivers.filter_map(|(it, bytes)| Some((it.id, it.space.final_percent(bytes)?)));
         Plan {
             moves: moves.collect(),
             blocked: blocked.collect(),
-            crowded: (percents.filter(|it| it.1 >= self.layout.limits.max.into())).collect(),
+            filled: percents.collect(),
         }
     }
 }

@@ -49,6 +49,48 @@ impl Dir {
     }
 }
 
+/// The space of a node, in which directories that share a file system count once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FileSystems {
+    /// By directory. The first directory of a file system stands for all of them, and the others have no capacity.
+    pub dirs: Vec<Dir>,
+    /// By directory: the first one of its file system, and whether it takes replicas itself.
+    members: Vec<(usize, bool)>,
+}
+
+impl FileSystems {
+    /// Takes each directory with the device number of its file system, if that is known. Directories of different sizes
+    /// have quotas of their own, and so do not share their space.
+    pub fn new(described: &[(Dir, Option<u64>)]) -> Self {
+        let (mut dirs, mut members) = (Vec::<Dir>::new(), Vec::new());
+        for (index, &(dir, device)) in described.iter().enumerate() {
+            let is_same = |it: &(Dir, Option<u64>)| {
+                device.is_some() && (it.1, it.0.total_bytes) == (device, dir.total_bytes)
+            };
+            let first = described[..index].iter().position(is_same);
+            members.push((first.unwrap_or(index), dir.takes_replicas));
+            dirs.push(first.map_or(dir, |_| Dir::default()));
+            if let Some(shared) = first.map(|it| &mut dirs[it]) {
+                shared.used_bytes = shared.used_bytes.max(dir.used_bytes);
+                shared.released_bytes = shared.released_bytes.saturating_add(dir.released_bytes);
+                shared.takes_replicas |= dir.takes_replicas;
+            }
+        }
+        Self { dirs, members }
+    }
+
+    /// The position in [`Self::dirs`] that has the space of this directory.
+    pub fn first_dir(&self, dir: usize) -> usize {
+        self.members.get(dir).map_or(dir, |it| it.0)
+    }
+
+    /// The directories that take replicas, on the file system whose first directory is `first`.
+    pub fn open_dirs(&self, first: usize) -> Vec<usize> {
+        let all = 0..self.members.len();
+        Vec::from_iter(all.filter(|it| self.members[*it] == (first, true)))
+    }
+}
+
 /// How full a move may make its destination.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Limit {
@@ -93,9 +135,11 @@ impl Space {
         self.candidates.is_empty() || self.planned_bytes <= left * self.candidates.len() as i128
     }
 
-    /// How full the fullest candidate may be after all copies. `None` if that is not known.
-    pub fn final_percent(&self) -> Option<u64> {
-        let added = self.running_bytes + self.planned_bytes / self.candidates.len().max(1) as i128;
+    /// How full the fullest candidate may be after all copies. `None` if that is not known. `largest_bytes` is the size of
+    /// the largest planned replica, which cannot be spread.
+    pub fn final_percent(&self, largest_bytes: u64) -> Option<u64> {
+        let share = self.planned_bytes / self.candidates.len().max(1) as i128;
+        let added = self.running_bytes + share.max(largest_bytes.into());
         let percent = |it: &Dir| {
             (100 * (i128::from(it.used_bytes) + added)).checked_div(it.total_bytes.into())
         };

@@ -135,7 +135,7 @@ proptest! {
     ) {
         let mut layout = with_disks(before, &disks);
         layout.nodes.entry(dead).and_modify(|it| it.is_up = false);
-        let goals = Goals { dead_nodes: [dead].into(), balances: true };
+        let goals = Goals { dead_nodes: [dead].into(), spreads: true, balances: true, ..Goals::default() };
         for round in 0.. {
             prop_assert!(round < 30);
             let plan = automatic(&layout, &goals);
@@ -257,7 +257,8 @@ fn a_successor_takes_all_replicas_that_fit_and_a_plan_names_a_crowded_disk() {
         let before = with_disks(layout(5, 1, 4, 3, &[100 * MB; 40]), &disks);
         let plan = decommission(&before, 0, Some(4)).unwrap();
         let taken = plan.moves.iter().filter(|it| added(&before, it).eq([4]));
-        (taken.count(), plan.moves.len(), plan.crowded)
+        let crowded = plan.filled.iter().copied().filter(|it| it.1 >= 80);
+        (taken.count(), plan.moves.len(), Vec::from_iter(crowded))
     };
     let (taken, all, crowded) = plan_for(10_000);
     assert_eq!((taken, crowded), (all, Vec::new()));
@@ -277,6 +278,61 @@ fn a_node_relieves_a_disk_with_its_others_as_far_as_they_have_room() {
     ] {
         let moves = relieve_within(&[dir(850, true), other], &replicas, DiskLimits::default());
         assert_eq!(moves, expected, "{other:?}");
+    }
+}
+
+#[test]
+fn a_decommission_replaces_a_dead_replica_too_if_its_move_could_not_end_otherwise() {
+    let mut before = layout(5, 1, 3, 3, &[0]);
+    before.partitions[0].replicas = vec![0, 1, 2];
+    (1..=2).for_each(|id| before.nodes.get_mut(&id).unwrap().is_up = false);
+    for (min_in_sync, expected) in [(2, [0, 1, 3]), (3, [0, 4, 3])] {
+        before.partitions[0].min_in_sync = min_in_sync;
+        let plan = decommission(&before, 2, Some(3)).unwrap();
+        assert_eq!(plan.moves[0].target, expected);
+    }
+}
+
+#[test]
+fn directories_on_one_file_system_count_once() {
+    let dir = |used_mb: u64, device| {
+        let dir = Dir::new(1_000 * MB, 0, (1_000 - used_mb) * MB, true);
+        (dir, Some(device))
+    };
+    let filled = |devices: [u64; 2]| {
+        let mut before = with_disks(layout(2, 1, 1, 1, &[100 * MB; 12]), &[10_000; 2]);
+        let dirs = FileSystems::new(&devices.map(|it| dir(0, it))).dirs;
+        before.nodes.get_mut(&1).unwrap().dirs = dirs;
+        decommission(&before, 0, None).unwrap().filled
+    };
+    assert_eq!([filled([7, 8]), filled([7, 7])], [[(1, 60)], [(1, 120)]]);
+
+    // Two full directories shed their excess once, and two empty ones offer their room once.
+    let node = FileSystems::new(&[dir(850, 1), dir(850, 1), dir(0, 2), dir(0, 2)]);
+    assert_eq!((node.first_dir(1), node.open_dirs(2)), (0, vec![2, 3]));
+    let replicas = [(0, 50 * MB); 10];
+    let relieve = |node: &FileSystems| relieve_within(&node.dirs, &replicas, DiskLimits::default());
+    assert_eq!(relieve(&node).len(), 3);
+    let node = FileSystems::new(&[dir(850, 1), dir(700, 2), dir(700, 2)]);
+    assert_eq!(relieve(&node).len(), 1);
+}
+
+#[test]
+fn a_move_lowers_the_rack_spread_only_if_the_replication_factor_does_not_explain_it() {
+    let mut before = layout(6, 3, 3, 3, &[0]);
+    before.partitions[0].replicas = vec![0, 1, 2];
+    for (target, expected) in [
+        (&[0, 1, 5][..], false),
+        (&[0, 1, 3], true),
+        (&[0, 1], false),
+        (&[0, 3], true),
+    ] {
+        let change = Move {
+            index: 0,
+            target: target.to_vec(),
+            goal: Goal::Balance,
+        };
+        assert_eq!(before.lowers_rack_spread(&change), expected, "{target:?}");
     }
 }
 

@@ -194,7 +194,8 @@ impl Forgetter {
             names.sort_compact();
             names
         };
-        let elsewhere = self.dirs.online().filter_map(|(_, it)| it.space());
+        let file_systems = self.dirs.file_systems(&self.config).dirs;
+        let elsewhere = file_systems.iter().map(|it| it.total_bytes - it.used_bytes);
         ForgetPlan {
             node_id: node.0,
             id: dir.id.clone(),
@@ -202,8 +203,8 @@ impl Forgetter {
             rebuilt: names(false),
             last_copies: names(true),
             is_replaced: free_bytes.is_some(),
+            free_bytes: free_bytes.unwrap_or_else(|| elsewhere.sum()),
             shared_with: shared_with.map(|it| it.to_string_lossy().into_owned()),
-            free_bytes: free_bytes.unwrap_or_else(|| elsewhere.map(|it| it.free_bytes).sum()),
         }
     }
 
@@ -240,7 +241,13 @@ impl Forgetter {
             shards.reverse();
         }
         let id = TopicId::random().to_string();
-        let dir = LogDir::new(id, former.path.clone(), false, shards);
+        let path = former.path.clone();
+        let device = run(PATH_WAIT_MAX, move || {
+            Ok(super::preparing::device_of(&path))
+        })
+        .await;
+        let dir =
+            LogDir::new(id, former.path.clone(), false, shards).on_device(device.ok().flatten());
         Ok((dir.with_timeout(&self.config), held))
     }
 

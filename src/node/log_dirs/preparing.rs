@@ -194,6 +194,8 @@ impl HeldDirs {
             }
             let dir = LogDir::new(id, path, has_metadata, bound.next().unwrap_or_default());
             let dir = dir.with_timeout(joined.config);
+            let device = attempt::<RealFolders, _>(&dir, |path| Ok(device_of(path))).flatten();
+            let dir = dir.on_device(device);
             dir.set_space(
                 attempt::<RealFolders, _>(&dir, |path| Ok(Space::of(path).ok()))
                     .flatten()
@@ -243,7 +245,7 @@ impl HeldDirs {
     }
 }
 
-fn device_of(path: &Path) -> Option<rustix::fs::Dev> {
+pub(super) fn device_of(path: &Path) -> Option<rustix::fs::Dev> {
     rustix::fs::stat(path).ok().map(|it| it.st_dev)
 }
 

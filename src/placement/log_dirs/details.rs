@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{LogDir, LogDirs};
+use super::{DirIndex, LogDir, LogDirs};
+use ringmain_base::NodeId;
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::planner::Dir;
+use ringmain_cluster::planner::{Dir, FileSystems};
 use ringmain_config::BrokerConfig;
-use ringmain_protocol::dir_details::{DirDetails, FailedMove};
+use ringmain_protocol::dir_details::{DirDetails, FailedMove, ReassigningReplica};
 
 impl LogDir {
     /// A failed directory has no capacity.
@@ -23,9 +24,33 @@ impl LogDir {
 }
 
 impl LogDirs {
-    /// By [`DirIndex`](super::DirIndex), so forgotten directories are included. `config` has the effective settings.
-    pub fn loads(&self, config: &BrokerConfig) -> Vec<Dir> {
-        Vec::from_iter(self.dirs.iter().map(|dir| dir.latest().load(config)))
+    /// By [`DirIndex`], so forgotten directories are included. `config` has the effective settings.
+    pub fn file_systems(&self, config: &BrokerConfig) -> FileSystems {
+        let dirs = self.dirs.iter().map(LogDir::latest);
+        FileSystems::new(&Vec::from_iter(
+            dirs.map(|it| (it.load(config), it.device_number)),
+        ))
+    }
+
+    /// The replicas in one directory whose partitions are being reassigned.
+    pub fn reassigning(
+        self: &Arc<Self>,
+        image: &MetadataImage,
+        node: NodeId,
+        dir: DirIndex,
+    ) -> Vec<ReassigningReplica> {
+        let homes = self.homes();
+        let replicas = image.reassignments().filter_map(|(key, running)| {
+            let (topic, partition) = image.partition(key)?;
+            let is_here = partition.replicas.contains(&node) && homes.dir_of(key) == Some(dir);
+            is_here.then(|| ReassigningReplica {
+                topic: topic.name.to_string(),
+                partition: key.partition,
+                is_automatic: running.automatic.is_some(),
+                activity: self.copies.activity(key),
+            })
+        });
+        replicas.collect()
     }
 
     /// In the order of the directories. `config` has the effective settings.
@@ -40,6 +65,7 @@ impl LogDirs {
                 index,
                 DirDetails {
                     id: dir.id.clone(),
+                    device: dir.device_number,
                     holds_metadata: dir.has_metadata,
                     is_cordoned: cordoned.contains(&dir.path),
                     is_full: dir.space().is_some_and(|it| it.is_full),

@@ -212,7 +212,9 @@ mod tests {
             ..DirSpace::default()
         }));
         let settings = BrokerSettings::from_static(Default::default());
-        let loads = dirs.loads(&BrokerConfig::from_settings(settings).unwrap());
+        let loads = dirs
+            .file_systems(&BrokerConfig::from_settings(settings).unwrap())
+            .dirs;
         assert_eq!(
             Vec::from_iter(loads.iter().map(|it| it.total_bytes)),
             [0, 0, 9]

@@ -5,7 +5,8 @@
 //!
 //! In reading order: [`binding`] (cores to directories), [`replicas`] (the map, and placement), [`file`] (the map on
 //! disk), [`survey`] (the configured directories against the known ones), [`moves`] (of replicas between directories),
-//! [`assignment`] (what has changed), [`releases`] (space that will be free), [`failure`], [`details`] (for operators).
+//! [`assignment`] (what has changed), [`releases`] (space that will be free), [`failure`], [`copies`] (to and from
+//! other nodes), [`details`] (for operators).
 //! All but [`LogDirs::update`] is pure.
 //!
 //! **Invariant:** the map is durable before a replica's folder is created. It reaches a shard no later than the
@@ -17,6 +18,7 @@
 
 pub mod assignment;
 pub mod binding;
+pub mod copies;
 mod details;
 pub mod failure;
 pub mod file;
@@ -36,6 +38,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::pools::CoreLayout;
+use copies::Copies;
 use file::{KnownDir, MapWrite, StoredDirs, Written};
 use moves::DirMoves;
 use removals::{Freed, Removals};
@@ -84,6 +87,8 @@ pub struct LogDir {
     /// Ascending. Empty if the directory had failed before startup.
     pub shards: Vec<ShardId>,
     pub device: Arc<Device>,
+    /// The device number of its file system, if that is known.
+    device_number: Option<u64>,
     pub ballast: Arc<Ballast>,
     /// The number of folder changes, on all cores, that were deferred to the background because the disk stalled.
     pub late_changes: Arc<AtomicUsize>,
@@ -106,6 +111,7 @@ impl LogDir {
             has_metadata,
             shards,
             device: Device::new(Duration::MAX),
+            device_number: None,
             is_lost: AtomicBool::new(false),
             is_forgotten: AtomicBool::new(false),
             successor: OnceLock::new(),
@@ -119,6 +125,14 @@ impl LogDir {
             (config.disks.waits_while_frozen).then(|| self.path.join(IDENTITY_FILE_NAME));
         let device = Device::with_freeze_probe(config.disks.io_timeout, probe_file);
         Self { device, ..self }
+    }
+
+    /// Directories with the same device number share their space.
+    pub fn on_device(self, device_number: Option<u64>) -> Self {
+        Self {
+            device_number,
+            ..self
+        }
     }
 
     fn latest(&self) -> &Self {
@@ -191,6 +205,7 @@ pub struct LogDirs {
     rebuild_count: AtomicU64,
     has_unplaced: AtomicBool,
     pub moves: DirMoves,
+    pub copies: Copies,
     /// Notified when a new directory replaces a forgotten one.
     pub replaced: Notify,
 }
@@ -222,6 +237,7 @@ impl LogDirs {
             rebuild_count: AtomicU64::new(0),
             has_unplaced: AtomicBool::new(false),
             moves: DirMoves::default(),
+            copies: Copies::default(),
             replaced: Notify::new(),
         }
     }
@@ -435,10 +451,12 @@ impl LogDirs {
     }
 
     fn candidates(&self, config: &BrokerConfig) -> Vec<Candidate> {
+        let file_systems = self.file_systems(config);
         let candidates = self.online().map(|(index, dir)| {
             let space = dir.space().unwrap_or_default();
             Candidate {
                 dir: index,
+                file_system: file_systems.first_dir(index.0.into()),
                 shard_count: dir.shard_count(),
                 is_full: space.is_full || dir.is_stalled(),
                 is_nearly_full: dir

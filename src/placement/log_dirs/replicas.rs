@@ -45,6 +45,8 @@ impl From<ReplicaDirs> for Rows {
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate {
     pub dir: DirIndex,
+    /// The same for directories that share a file system.
+    pub file_system: usize,
     pub shard_count: u16,
     /// A full directory is chosen only if all are full.
     pub is_full: bool,
@@ -156,10 +158,10 @@ impl ReplicaDirs {
         topics.filter(|it: &Unplaced| !it.1.is_empty()).collect()
     }
 
-    /// Among the directories with a core that the replica may run on, and that are not nearly full, picks the one
-    /// with the fewest replicas of its
-    /// topic. Ties go to the directory in which its core has the fewest replicas of the topic, then to the one with the
-    /// fewest replicas, then to the one with the most free space.
+    /// Among the directories with a core that the replica may run on, and that are not nearly full, picks the file
+    /// system and then the directory with the fewest replicas of its topic. Ties go to the directory in which its core
+    /// has the fewest replicas of the topic, then to the file system and the directory with the fewest replicas, then to
+    /// the one with the most free space.
     pub fn place(
         &mut self,
         unplaced: &[Unplaced],
@@ -180,12 +182,20 @@ impl ReplicaDirs {
             }
             for key in partitions.iter().map(|it| topic.key(*it)) {
                 let best = candidates.iter().min_by_key(|it| {
+                    let on_file_system = |counts: &Counts<DirIndex>| -> usize {
+                        let alike = candidates
+                            .iter()
+                            .filter(|other| other.file_system == it.file_system);
+                        alike.map(|it| counts.get(it.dir)).sum()
+                    };
                     (
                         it.is_full,
                         !fits_pools(topic, key.partition, it.dir),
                         it.is_nearly_full,
+                        on_file_system(&of_dir),
                         of_dir.get(it.dir),
                         of_core.get(core_of(key, it)),
+                        on_file_system(&self.totals),
                         self.totals.get(it.dir),
                         Reverse(it.free_bytes),
                     )

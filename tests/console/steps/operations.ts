@@ -68,6 +68,7 @@ export const operations: Steps = {
     await reassign(leader.port, "archive", (leader.id % 3) + 1);
     await tab.see(/ of 5\.7\d MiB/, tab.rows("Reassignments").filter({ hasText: "archive" }));
     await tab.see("Requested", tab.rows("Reassignments"));
+    await tab.see(/10 kB\/s, about \d+ min left/, tab.rows("Reassignments"));
     await tab.see("rebuilds dead nodes' replicas");
     await tab.screenshot("reassignments");
     await cluster.ringmain("cluster", "reassignments", "--pause");

@@ -186,11 +186,15 @@ pub fn reassignment_shows_progress(cluster: &Cluster, http: &Http) {
     assert_eq!(cluster[1].reassign("moving", 0, Some(&[1, 3])), 0);
     let mut item = wait_for("a reassignment", || {
         let item = http.get("/v1/reassignments").ok()["items"][0].clone();
-        if item.is_null() { Err(()) } else { Ok(item) }
+        match item["waits_for"] == "throttle" {
+            true => Ok(item),
+            false => Err(item),
+        }
     });
     assert!(item["total_bytes"].take().as_u64() > Some(10_000));
     let expected = json!({"topic": "moving", "partition": 0, "replicas": [1, 3, 2], "adding": [3], "removing": [2],
-        "goal": null, "copied_bytes": 0, "total_bytes": null});
+        "goal": null, "copied_bytes": 0, "total_bytes": null, "bytes_per_second": null, "seconds_left": null,
+        "waits_for": "throttle", "wait_text": "waits for a throttle above 0"});
     assert_eq!(item, expected);
     assert_eq!(cluster[1].reassign("moving", 0, None), 0);
     wait_equal("the list", json!([]), || {

@@ -50,6 +50,7 @@ pub(crate) async fn describe_log_dirs(
         let details = details.next().map(|it| DirDetails {
             append_reserve_bytes: broker.shard().replicas().stores()[0]
                 .reserve_bytes_of(space.map_or(0, |it| it.total_bytes)),
+            reassigning: dirs.reassigning(&broker.image(), broker.config().node_id, index),
             ..it
         });
         if let Some(json) = details.and_then(|it| serde_json::to_vec(&it).ok()) {

@@ -26,6 +26,7 @@ use ringmain_cluster::TopicImage;
 use ringmain_config::throttles::Throttles;
 use ringmain_io::executor;
 use ringmain_io::local::Notify;
+use ringmain_placement::log_dirs::copies::{self, HeldBy};
 
 /// The longest wait for a response or for quota before the state is checked again. Unused quota also expires after this
 /// time.
@@ -177,6 +178,8 @@ struct Lane {
     /// Parsed from the image of this version.
     lists: RefCell<(i64, BTreeMap<TopicId, Listed>)>,
     granted: Cell<Option<PartitionKey>>,
+    /// The start of the present interval, and how much of it was spent waiting for quota.
+    held_for: Cell<(Duration, Duration)>,
     queued: Notify,
     answered: Notify,
 }
@@ -191,6 +194,7 @@ impl Lane {
             waiting: RefCell::default(),
             lists: RefCell::default(),
             granted: Cell::new(None),
+            held_for: Cell::default(),
             queued: Notify::new(),
             answered: Notify::new(),
         }
@@ -243,8 +247,34 @@ impl Lane {
             let taken = take_deposit(&mut self.bucket(), rate as f64, monotonic_now());
             match taken {
                 Ok(()) => self.grant_next(Deposit(self)).await,
-                Err(wait) => executor::sleep(wait).await,
+                Err(wait) => {
+                    self.report_wait(wait, rate);
+                    executor::sleep(wait).await;
+                }
             }
+        }
+    }
+
+    /// Tells the node's measurements which copies the throttle limits. That takes waits for half of the time, because
+    /// the deposits of other connections cause short waits at any rate.
+    fn report_wait(&self, wait: Duration, bytes_per_second: u64) {
+        let ((since, waited), now) = (self.held_for.get(), monotonic_now());
+        let elapsed = now.saturating_sub(since);
+        if elapsed < copies::INTERVAL {
+            self.held_for.set((since, waited + wait));
+            return;
+        }
+        self.held_for.set((now, wait));
+        if 2 * waited >= elapsed {
+            let replicas = &self.peers.replicas;
+            let throttle = HeldBy {
+                is_sending: self.follower != replicas.config().node_id,
+                is_automatic: self.is_automatic,
+                bytes_per_second,
+            };
+            let waiting = self.waiting.borrow();
+            let keys = waiting.wakers.keys().map(|it| it.1);
+            (replicas.log_dirs().copies).record_held(keys, self.follower, throttle, now);
         }
     }
 

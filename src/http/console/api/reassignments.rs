@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::console::{ApiError, Json, Need, Session};
 use ringmain_client::Cluster;
-use ringmain_client::reassignment_progress::compare;
+use ringmain_client::reassignment_progress::{Outlook, assess};
 use ringmain_client::survey::Survey;
 use ringmain_cluster::planner::Goal;
 use ringmain_security::acl::{CLUSTER, Operation, ResourceType};
@@ -31,6 +31,8 @@ struct Reassignment {
     total_bytes: Option<u64>,
     /// `None` for a user's reassignment.
     goal: Option<Goal>,
+    #[serde(flatten)]
+    outlook: Option<Outlook>,
 }
 
 pub(super) async fn list(session: Session) -> Result<Json<Reassignments>, ApiError> {
@@ -58,15 +60,16 @@ pub(super) async fn list(session: Session) -> Result<Json<Reassignments>, ApiErr
 
 fn running(cluster: &mut Cluster) -> Result<Vec<Reassignment>, ApiError> {
     let running = cluster.home().reassignments()?;
-    let sizes = Survey::new(cluster)?.replica_sizes();
-    let has_responded = |node: &i32| sizes.contains_key(node);
+    let info = cluster.info()?;
+    let dirs = Survey::new(cluster)?.dirs();
+    let has_responded = |node: &i32| dirs.contains_key(node);
     let except = |all: &[i32], others: &[i32]| -> Vec<i32> {
         all.iter()
             .copied()
             .filter(|it| !others.contains(it))
             .collect()
     };
-    let items = compare(&running, &sizes).into_iter().map(|it| {
+    let items = assess(&running, &info, &dirs).into_iter().map(|it| {
         let (adding, removing) = (except(&it.to, &it.from), except(&it.from, &it.to));
         Reassignment {
             copied_bytes: it.copied_bytes.filter(|_| adding.iter().all(has_responded)),
@@ -77,6 +80,7 @@ fn running(cluster: &mut Cluster) -> Result<Vec<Reassignment>, ApiError> {
             adding,
             removing,
             goal: None,
+            outlook: it.outlook,
         }
     });
     Ok(items.collect())

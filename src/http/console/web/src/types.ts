@@ -444,6 +444,11 @@ export interface Reassignments {
     total_bytes: number | null;
     /** Null for a user's reassignment. */
     goal: Goal | null;
+    /** A move has either a rate and a time, or something that it waits for. */
+    bytes_per_second: number | null;
+    seconds_left: number | null;
+    waits_for: string | null;
+    wait_text: string | null;
   }[];
   balancing: {
     mode: "off" | "repair" | "continuous";
@@ -451,7 +456,8 @@ export interface Reassignments {
     hold: "paused" | "outage" | "stop_permit" | "awaits_reports" | null;
     pending_partitions: number;
     pending_bytes: number;
-    seconds_left: number;
+    /** Null while a copy waits. */
+    seconds_left: number | null;
   };
   problems: Problem[];
 }

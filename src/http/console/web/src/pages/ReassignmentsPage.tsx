@@ -1,4 +1,4 @@
-import { duration, plural, size, UNKNOWN } from "../lib/format";
+import { duration, plural, rate, size, UNKNOWN } from "../lib/format";
 import { usePoll } from "../lib/usePoll";
 import type { Goal, Reassignments } from "../types";
 import { Card } from "../ui/Card";
@@ -7,6 +7,7 @@ import { Meter } from "../ui/Meter";
 import { NodeChips } from "../ui/NodeChips";
 import { Empty, Notice } from "../ui/Notice";
 import { PageHeader } from "../ui/PageHeader";
+import { Prose } from "../ui/Prose";
 import { type Column, PagedTable, partitionKey } from "../ui/Table";
 import { TopicName } from "../ui/Text";
 import { Problems } from "./overview/Problems";
@@ -43,12 +44,16 @@ function AutomaticMoves({ state }: { state: Reassignments["balancing"] }) {
       </Notice>
     );
   }
+  const time =
+    state.seconds_left === null
+      ? "with no end in sight while a copy waits"
+      : `in about ${duration(state.seconds_left)}`;
   return (
     <Notice tone="neutral" icon={state.hold === null && state.mode !== "off" ? "check" : "alert"}>
       {MODES[state.mode]}
       {state.hold && HOLDS[state.hold]}
       {state.pending_partitions > 0 &&
-        ` It has ${size(state.pending_bytes)} of ${plural(state.pending_partitions, "partition")} to copy, in about ${duration(state.seconds_left)}.`}
+        ` It has ${size(state.pending_bytes)} of ${plural(state.pending_partitions, "partition")} to copy, ${time}.`}
     </Notice>
   );
 }
@@ -59,6 +64,15 @@ function Progress({ move: { copied_bytes: copied, total_bytes: total } }: { move
     <Meter share={copied / total}>
       {size(copied)} of {size(total)}
     </Meter>
+  );
+}
+
+function Outlook({ move }: { move: Move }) {
+  if (move.wait_text !== null) return <Prose value={move.wait_text} />;
+  return (
+    <>
+      {rate(move.bytes_per_second)}, about {duration(move.seconds_left)} left
+    </>
   );
 }
 
@@ -90,6 +104,7 @@ const COLUMNS: Column<Move>[] = [
       copied === null || total === null ? null : copied / (total || 1),
     cell: (move) => <Progress move={move} />,
   },
+  { title: "Progress", kind: "wide", sort: (move) => move.seconds_left, cell: (move) => <Outlook move={move} /> },
 ];
 
 export function ReassignmentsPage() {
