@@ -22,14 +22,14 @@ impl Broker {
     async fn tick_storage(&self, shard: &Shard) {
         let world = &self.world;
         for store in shard.replicas().stores() {
-            if let Some(commit_log) = store.storage.commit_log() {
+            let backlog = &store.storage.backlog;
+            if store.storage.commit_log().is_some() {
                 // Overloaded for two seconds in three, at a different phase on each node.
                 let second = world.clock.now_ms() / 1_000 + self.node.0 as u64;
-                commit_log.force_overload(!second.is_multiple_of(3));
+                backlog.is_overload_forced.set(!second.is_multiple_of(3));
                 (self.disk_with(&store.path))
                     .set_piece_bytes(second.is_multiple_of(2).then_some(4096));
             }
-            let backlog = &store.storage.backlog;
             for (count, event) in [
                 (backlog.fetched_bytes.get(), "read from the backlog"),
                 (backlog.written_back_bytes.get(), "write-back"),

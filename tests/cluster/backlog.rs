@@ -2,39 +2,21 @@
 
 use std::fs;
 
-use kafka_protocol::messages::BrokerId;
-use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
-
 use crate::harness::{Cluster, wait_equal, wait_until};
-use crate::support::backlog::{Load, RUN_BYTES, backlog_files};
-use crate::support::calls::{self, LATEST};
+use crate::support::backlog::{self, RUN_BYTES, backlog_files, hold_backlog, release_backlog};
+use crate::support::calls::LATEST;
 
-/// Node 2 leads `t`, and has the only replicas of the load's topic.
-fn start() -> (Cluster, Load) {
+/// Node 2 leads `t`, and holds its backlog.
+fn start() -> Cluster {
     let cluster = Cluster::start(&[("ringmain.tail.cache.bytes", "0")]);
     cluster.create("t", &[2, 1, 3], &[]);
-    let mut request = calls::create_topics(Load::TOPIC, -1, &[("min.insync.replicas", "1")]);
-    let on_leader = |index| {
-        CreatableReplicaAssignment::default()
-            .with_partition_index(index)
-            .with_broker_ids(vec![BrokerId(2)])
-    };
-    request.topics[0].replication_factor = -1;
-    request.topics[0].assignments = (0..Load::PARTITIONS).map(on_leader).collect();
-    let mut wire = cluster[2].wire();
-    assert_eq!(wire.call(7, &request).topics[0].error_code, 0);
-    for index in 0..Load::PARTITIONS {
-        wait_until("a leader", || {
-            calls::list_offsets(&mut wire, Load::TOPIC, index, LATEST).error_code == 0
-        });
-    }
-    let load = Load::connect(wire, &cluster[2].data_dir);
-    (cluster, load)
+    hold_backlog(&mut cluster[2].wire(), 2);
+    cluster
 }
 
-fn defer(cluster: &Cluster, load: &mut Load) -> Vec<String> {
+fn defer(cluster: &Cluster) -> Vec<String> {
     let mut values = Vec::new();
-    load.defer(&["t-0"], || {
+    backlog::defer(&cluster[2].data_dir, &["t-0"], || {
         let value = format!("{:08}", values.len()).repeat(RUN_BYTES / 8);
         assert_eq!(cluster[2].produce("t", 1, 10_000, &value), 0);
         values.push(value);
@@ -45,8 +27,8 @@ fn defer(cluster: &Cluster, load: &mut Load) -> Vec<String> {
 #[test]
 #[ignore = "gate, release"]
 fn a_replica_that_lacks_its_backlog_files_is_rebuilt_before_it_rejoins() {
-    let (mut cluster, mut load) = start();
-    let values = defer(&cluster, &mut load);
+    let mut cluster = start();
+    let values = defer(&cluster);
     wait_equal("the high watermark", values.len() as i64, || {
         cluster.offset("t", LATEST)
     });
@@ -68,9 +50,9 @@ fn a_replica_that_lacks_its_backlog_files_is_rebuilt_before_it_rejoins() {
 #[test]
 #[ignore = "gate, release"]
 fn a_follower_catches_up_from_the_backlog_of_its_leader() {
-    let (mut cluster, mut load) = start();
+    let mut cluster = start();
     cluster[3].pause();
-    let values = defer(&cluster, &mut load);
+    let values = defer(&cluster);
     cluster.revive();
     wait_equal("the high watermark", values.len() as i64, || {
         cluster.offset("t", LATEST)
@@ -85,8 +67,8 @@ fn a_follower_catches_up_from_the_backlog_of_its_leader() {
 #[test]
 #[ignore = "gate, release"]
 fn a_replica_whose_write_back_finds_a_flipped_bit_is_rebuilt() {
-    let (mut cluster, mut load) = start();
-    let values = defer(&cluster, &mut load);
+    let mut cluster = start();
+    let values = defer(&cluster);
     wait_equal("the high watermark", values.len() as i64, || {
         cluster.offset("t", LATEST)
     });
@@ -106,6 +88,7 @@ fn a_replica_whose_write_back_finds_a_flipped_bit_is_rebuilt() {
     let damaged = damaged.expect("a record in the backlog");
     cluster[2].set("ringmain.scrub.bytes.per.second", "0");
     cluster.revive();
+    release_backlog(&mut cluster[2].wire(), 2);
     cluster[2].wait_log(&["cannot write records back", "checksum"]);
     cluster[2].wait_log(&["a rebuilt replica is in sync"]);
     wait_until("the file's removal", || !damaged.exists());

@@ -10,7 +10,9 @@ use serde_json::Value;
 
 use crate::clients::{consume, consumer};
 use crate::power::workload::{KnownTopic, Model};
-use crate::support::backlog::{Load, RUN_BYTES, backlog_files, files, format, is_marked};
+use crate::support::backlog::{
+    Load, RUN_BYTES, backlog_files, defer, files, format, hold_backlog, is_marked, release_backlog,
+};
 use crate::support::batch::{Batch, now_ms, read_batches};
 use crate::support::calls::{self, LATEST, create_topic, delete_topic, list_offsets, pin};
 use crate::support::waiting::TIMEOUT;
@@ -29,11 +31,12 @@ pub fn start(config: &str) -> Option<Broker> {
     (!lacks_own_process(&skip::current_test())).then(|| settings.start())
 }
 
-/// The topic `known`, with records of both partitions in the backlog.
-pub fn defer_known(broker: &Broker, load: &mut Load) -> Model {
+/// The topic `known`, with records of both partitions in the backlog, which the broker holds from now on.
+pub fn defer_known(broker: &Broker) -> Model {
     let mut wire = broker.wire();
+    hold_backlog(&mut wire, 1);
     let mut topic = KnownTopic::create(&mut wire, "known", 2, || 0);
-    load.defer(&["known-0", "known-1"], || {
+    defer(broker.data_dir(), &["known-0", "known-1"], || {
         topic.produce_to_all(&mut wire, RUN_BYTES, || 0);
     });
     Model {
@@ -86,7 +89,8 @@ pub fn files_with_known(data: &Path) -> Vec<(PathBuf, u64)> {
 #[ignore = "gate, release"]
 fn librdkafka_reads_committed_records_from_the_backlog_after_a_kill() {
     let Some(mut broker) = start("") else { return };
-    let (mut wire, mut load) = (broker.wire(), Load::create(&broker));
+    let mut wire = broker.wire();
+    hold_backlog(&mut wire, 1);
     create_topic(&mut wire, "t", 1);
     transactions::find_coordinator(&mut wire, "id");
     let session = transactions::producer(&mut wire, "id");
@@ -94,7 +98,7 @@ fn librdkafka_reads_committed_records_from_the_backlog_after_a_kill() {
     let base_ms = now_ms() + 600_000;
     let value = |number: usize| format!("{number:08}").repeat(RUN_BYTES / 8);
     let mut offsets = Vec::new();
-    load.defer(&["t-0"], || {
+    defer(broker.data_dir(), &["t-0"], || {
         let number = offsets.len();
         if number % 4 == 0 {
             assert_eq!(transactions::add(&mut wire, "id", session, "t", &[0]), 0);
@@ -140,13 +144,14 @@ fn librdkafka_reads_committed_records_from_the_backlog_after_a_kill() {
 fn a_partition_moves_with_its_backlog_and_an_idle_broker_writes_it_back() {
     let Some(cores) = pair_of_cores() else { return };
     let Some(mut broker) = start("") else { return };
-    let mut model = defer_known(&broker, &mut Load::create(&broker));
+    let mut model = defer_known(&broker);
     broker.restart();
     assert_ne!(backlog_files(broker.data_dir()).len(), 0);
     pin(&mut broker.wire(), "known", &[cores[0]; 2]);
-    // The load prevents write-back.
-    Load::connect(broker.wire(), broker.data_dir())
-        .until("a move", || broker.metric("partition_moves_total") > 0);
+    // Reading `known` may write its files back, so the backlog also gets files that nobody reads.
+    let mut load = Load::create(&broker);
+    defer(broker.data_dir(), &["load-0"], || load.append());
+    wait_counted(&broker, "partition_moves_total");
     model.check(broker.address(), 0);
     wait_until("a backlog in the metrics", || {
         let names = ["backlog_bytes", "backlog_files", "backlog_spans"];
@@ -154,6 +159,7 @@ fn a_partition_moves_with_its_backlog_and_an_idle_broker_writes_it_back() {
     });
     wait_counted(&broker, "backlog_fetched_bytes_total");
 
+    release_backlog(&mut broker.wire(), 1);
     wait_until("an empty backlog", || {
         node_metric(&broker, "backlog_bytes") == 0
     });
@@ -169,7 +175,10 @@ fn a_limit_of_zero_creates_no_backlog() {
     let Some(mut broker) = start("ringmain.backlog.bytes = 0\n") else {
         return;
     };
-    Load::create(&broker).until("an overload", || broker.metric("disk_overloaded") > 0);
+    hold_backlog(&mut broker.wire(), 1);
+    wait_counted(&broker, "disk_overloaded");
+    let mut load = Load::create(&broker);
+    (0..32).for_each(|_| load.append());
     assert_eq!(broker.metric("backlog_deferred_bytes_total"), 0);
     broker.stop();
     assert!(!broker.data_dir().join("backlog").exists());
@@ -182,7 +191,10 @@ fn a_limit_of_zero_creates_no_backlog() {
 fn the_bytes_of_a_deleted_topic_leave_under_load() {
     let Some(broker) = start("") else { return };
     let mut load = Load::create(&broker);
-    defer_known(&broker, &mut load);
+    hold_backlog(&mut broker.wire(), 1);
+    // The topics share backlog files.
+    defer(broker.data_dir(), &["load-0", "load-1"], || load.append());
+    defer_known(&broker);
     let before = backlog_files(broker.data_dir());
     let with_known = files_with_known(broker.data_dir());
     assert_ne!(with_known.len(), 0, "none of {before:?}");
@@ -199,7 +211,7 @@ fn write_back_completes_the_segments_after_a_stop_or_a_kill() {
     for is_clean in [true, false] {
         let Some(mut broker) = start("") else { return };
         let data = &broker.data_dir().to_owned();
-        let mut model = defer_known(&broker, &mut Load::create(&broker));
+        let mut model = defer_known(&broker);
         let end = list_offsets(&mut broker.wire(), "known", 0, LATEST).offset;
         assert_fails("write-back", data, "stop it first");
         match is_clean {
@@ -232,7 +244,7 @@ fn write_back_completes_the_segments_after_a_stop_or_a_kill() {
 fn verify_and_dump_read_the_backlog_and_say_what_it_lacks() {
     let Some(mut broker) = start("") else { return };
     let data = &broker.data_dir().to_owned();
-    defer_known(&broker, &mut Load::create(&broker));
+    defer_known(&broker);
     let end = list_offsets(&mut broker.wire(), "known", 0, LATEST).offset;
     broker.stop();
     let folder = &data.join("known-0");
@@ -281,12 +293,13 @@ fn verify_and_dump_read_the_backlog_and_say_what_it_lacks() {
 fn write_back_names_a_damaged_file_and_keeps_it_until_it_is_restored() {
     let Some(mut broker) = start("") else { return };
     let data = &broker.data_dir().to_owned();
-    let mut model = defer_known(&broker, &mut Load::create(&broker));
+    let mut model = defer_known(&broker);
     broker.stop();
     let (file, record_at) = &files_with_known(data).remove(0);
     let opened = fs::OpenOptions::new().write(true).open(file).unwrap();
     opened.write_all_at(b"j", *record_at).unwrap();
     broker.start_again();
+    release_backlog(&mut broker.wire(), 1);
     let name = file.file_name().unwrap().to_str().unwrap();
     wait_until("the warning", || broker.stderr().contains(name));
     wait_until("the other partition", || !is_marked(&data.join("known-1")));
@@ -303,12 +316,13 @@ fn write_back_names_a_damaged_file_and_keeps_it_until_it_is_restored() {
 fn salvage_gives_up_the_batch_that_stops_write_back() {
     let Some(mut broker) = start("") else { return };
     let data = &broker.data_dir().to_owned();
-    defer_known(&broker, &mut Load::create(&broker));
+    defer_known(&broker);
     broker.stop();
     let (file, record_at) = &files_with_known(data).remove(0);
     let opened = fs::OpenOptions::new().write(true).open(file).unwrap();
     opened.write_all_at(b"j", *record_at).unwrap();
     broker.start_again();
+    release_backlog(&mut broker.wire(), 1);
     wait_until("the warning", || broker.stderr().contains("log salvage"));
     broker.stop();
     let report = json("salvage --yes", data);

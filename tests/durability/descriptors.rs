@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use kafka_protocol::messages::FetchRequest;
 
-use crate::support::backlog::{Load, backlog_files};
+use crate::support::backlog::{Load, backlog_files, hold_backlog};
 use crate::support::batch::Batch;
 use crate::support::calls::{self, LATEST};
 use crate::support::wire::Wire;
@@ -46,6 +46,7 @@ fn lagging_consumers_share_the_descriptors_of_a_backlog_file() {
     }
     let config = "ringmain.tail.cache.bytes = 0\nringmain.commit.log.bytes = 8388608\n";
     let mut broker = Settings::default().config(config).start();
+    hold_backlog(&mut broker.wire(), 1);
     Load::create(&broker).until("more files than the cores cache", || {
         backlog_files(broker.data_dir()).len() > 55
     });

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::backlog::{assert_fails, defer_known, files_with_known, json, start};
 use crate::clients::{consume, consumer};
-use crate::support::backlog::{Load, backlog_files, files};
+use crate::support::backlog::{backlog_files, files};
 use crate::support::batch::Batch;
 use crate::support::calls::{self, LATEST, list_offsets};
 use crate::support::waiting::TIMEOUT;
@@ -55,7 +55,7 @@ fn what_was_absent_for_a_startup_is_noticed_and_can_be_put_back() {
         let Some(mut broker) = start("") else { return };
         let (data, elsewhere) = (&broker.data_dir().to_owned(), temp_dir());
         let (folder, aside) = (&data.join("known-0"), &elsewhere.path().join("aside"));
-        defer_known(&broker, &mut Load::create(&broker));
+        defer_known(&broker);
         let end = append_last(&broker);
         match is_clean {
             true => broker.stop(),
@@ -89,7 +89,7 @@ fn a_partition_that_stayed_offline_after_a_crash_still_needs_its_last_runs() {
     let Some(mut broker) = start("") else { return };
     let (data, elsewhere) = (&broker.data_dir().to_owned(), temp_dir());
     let (folder, aside) = (&data.join("known-0"), &elsewhere.path().join("aside"));
-    defer_known(&broker, &mut Load::create(&broker));
+    defer_known(&broker);
     let end = list_offsets(&mut broker.wire(), "known", 0, LATEST).offset;
     broker.kill();
     let segment = &files(folder, "log").pop().unwrap();
@@ -144,7 +144,7 @@ fn a_stored_inventory_entry_shows_that_a_new_folder_is_missing() {
 fn segments_and_backlog_files_may_be_symbolic_links() {
     let Some(mut broker) = start("") else { return };
     let (data, elsewhere) = (&broker.data_dir().to_owned(), temp_dir());
-    defer_known(&broker, &mut Load::create(&broker));
+    defer_known(&broker);
     broker.stop();
     for path in [files(&data.join("known-0"), "log"), backlog_files(data)].concat() {
         let target = elsewhere.path().join(path.file_name().unwrap());

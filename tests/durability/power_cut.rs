@@ -17,7 +17,7 @@ use crate::power::Random;
 use crate::power::device::{Device, Event, Loss, Recording, holds};
 use crate::power::filesystem::{Kind, Mounted, is_unavailable};
 use crate::power::workload::{KnownTopic, Model};
-use crate::support::backlog::{Load, RUN_BYTES, backlog_files};
+use crate::support::backlog::{RUN_BYTES, backlog_files, defer, hold_backlog, release_backlog};
 use crate::support::{
     Broker, Settings, broker_binary, lacks_own_process, run_to_end, two_cores, wait_until,
 };
@@ -161,12 +161,14 @@ fn a_power_cut_loses_nothing_that_is_in_the_backlog_or_being_written_back() {
         let mounted = Mounted::new(&device.file(), Kind::Fresh, true);
         let cores = two_cores();
         let mut broker = start(&mounted, cores.split(',').next().expect("a core"));
-        let (mut wire, mut load) = (broker.wire(), Load::create(&broker));
+        let mut wire = broker.wire();
+        hold_backlog(&mut wire, 1);
         let mut topic = KnownTopic::create(&mut wire, "known", 4, || clock.now());
-        load.defer(&["known-0"], || {
+        defer(broker.data_dir(), &["known-0"], || {
             topic.produce_to_all(&mut wire, RUN_BYTES, || clock.now());
         });
         let deferred = clock.now();
+        release_backlog(&mut wire, 1);
         wait_until("write-back", || backlog_files(broker.data_dir()).is_empty());
         let written_back = clock.now();
         broker.kill();

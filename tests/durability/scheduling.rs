@@ -8,7 +8,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 use serde_json::Value;
 
 use crate::clients::{self, Deliveries};
-use crate::support::backlog::{Load, backlog_files, files};
+use crate::support::backlog::{Load, backlog_files, files, hold_backlog, release_backlog};
 use crate::support::calls::{LATEST, create_topic, create_topic_with, delete_topic, list_offsets};
 use crate::support::waiting::{TIMEOUT, wait_equal};
 use crate::support::{
@@ -58,7 +58,8 @@ fn beside_small_appends_a_backlog_drains_and_files_are_freed_in_small_pieces() {
     drop(Load::create(&first));
     let shard_counts: &[usize] = sized(&[32], &[1, 8, 32]);
     for shards in shard_counts {
-        Load::connect(first.wire(), &data).until("a backlog", || {
+        hold_backlog(&mut first.wire(), 1);
+        Load::connect(&first).until("a backlog", || {
             first.metric("backlog_deferred_bytes_total") > 16 << 20
         });
         first.stop();
@@ -66,6 +67,7 @@ fn beside_small_appends_a_backlog_drains_and_files_are_freed_in_small_pieces() {
         let mut broker = Settings::default().config(&config).data_dir(&data).start();
         let used = |class| total(&broker, &["io_class_bytes_total", class]);
         beside_small_appends(&broker, || {
+            release_backlog(&mut broker.wire(), 1);
             wait_until("an empty backlog", || backlog_files(&data).is_empty());
             wait_until("the write-back's bytes", || used("write_back") > 32e6);
         });
@@ -98,8 +100,8 @@ fn partitions_that_roll_together_under_overload_survive_a_kill() {
     let config = [("segment.bytes", "1048576")];
     create_topic_with(&mut broker.wire(), Load::TOPIC, Load::PARTITIONS, &config);
     let folder = broker.data_dir().join("load-0");
-    let mut load = Load::connect(broker.wire(), broker.data_dir());
-    load.until("rolls with runs", || files(&folder, "backlog").len() >= 3);
+    hold_backlog(&mut broker.wire(), 1);
+    Load::connect(&broker).until("rolls with runs", || files(&folder, "backlog").len() >= 3);
     let ends = |broker: &Broker| -> Vec<i64> {
         let mut wire = broker.wire();
         let end = |it| list_offsets(&mut wire, Load::TOPIC, it, LATEST).offset;

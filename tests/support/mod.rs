@@ -489,6 +489,12 @@ impl Broker {
         cores.clone_into(&mut self.settings.cores);
     }
 
+    /// The next start also has these lines in its configuration file.
+    pub fn add_config(&mut self, toml: &str) {
+        let config = self.settings.config.get_or_insert_default();
+        *config = format!("{toml}\n{config}");
+    }
+
     /// The next start has these as [`Settings::disks`].
     pub fn set_disks(&mut self, names: &[&str]) {
         self.settings.disks = names.iter().map(|name| (*name).to_owned()).collect();

@@ -182,9 +182,9 @@ pub const UNDEFINED: [&str; 5] = [
     "super.users",
 ];
 
-/// Whether Kafka leaves this broker, topic or group setting out of its descriptions unless it is set.
+/// Whether descriptions leave this broker, topic or group setting out unless it is set, as Kafka's do.
 pub(super) fn is_internal(name: &str) -> bool {
-    name == "internal.segment.bytes"
+    matches!(name, "internal.segment.bytes" | "ringmain.test.overload")
         || UNDEFINED.contains(&name)
         || broker_internal::ROWS
             .iter()

@@ -169,6 +169,9 @@ pub(super) const ROWS: &[Setting] = settings! {
        at its next startup. 0 sets no limit."],
     ["ringmain.tail.cache.bytes", Long, "268435456", AtLeast(0), ClusterWide, Effective,
       "Size of each core's in-memory cache of recent records, in bytes."],
+    ["ringmain.test.overload", Boolean, "false", Any, ClusterWide, Effective,
+      "For tests. Makes the broker treat its disks as overloaded: large appends go to the backlog, and idle time \
+       starts no write-back."],
     ["ringmain.zookeeper.ignored", Boolean, "false", Any, ReadOnly, Effective,
       "Whether the node was given `zookeeper.connect` and runs alone. The broker sets it, so that `ringmain cluster \
        status` and the console warn of that."],

@@ -104,6 +104,7 @@ impl Store {
             yield_point: || Box::pin(executor::yield_if_needed()),
         };
         let reserve_bytes = setup.reserve_bytes;
+        (storage.backlog.is_overload_forced).set(config.disks.is_overload_forced);
         if position == ShardId(0) {
             (storage.disk.scheduler()).attach(&path, config.io.disk_limits);
         }

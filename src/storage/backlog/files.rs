@@ -46,6 +46,8 @@ pub struct CoreBacklog<D: Disk> {
     pub(super) demand: Demand,
     /// Whether a log of this core may have a backlog marker.
     pub(crate) has_markers: Cell<bool>,
+    /// If set, the disk counts as overloaded whatever its load. Tests use this to get a backlog and to keep it.
+    pub is_overload_forced: Cell<bool>,
     /// Ticks since the last overload.
     ticks_since_overload: Cell<u32>,
     /// Byte totals at the last tick: this core's segment writes, this core's runs, and the reads of the node's fetches.
@@ -71,6 +73,7 @@ impl<D: Disk> CoreBacklog<D> {
             open_files: OpenFiles::default(),
             demand: Demand::default(),
             has_markers: Cell::new(false),
+            is_overload_forced: Cell::new(false),
             ticks_since_overload: Cell::new(0),
             at_tick: Cell::default(),
             is_busy: Cell::new(false),

@@ -22,7 +22,7 @@ use super::manifest::{
     Group, Manifest, Member, Partition, Row, TIMEOUT_MS, TOPIC_RESOURCE, TRANSACTIONAL, Topic,
     Transaction, encode,
 };
-use crate::support::backlog::{Load, RUN_BYTES};
+use crate::support::backlog::{OVERLOAD, RUN_BYTES, defer};
 use crate::support::batch::{GZIP, LZ4, NONE, SNAPPY, ZSTD};
 use crate::support::calls::{self, name, text};
 use crate::support::groups::{self, Consumer, group_id};
@@ -51,6 +51,10 @@ pub fn everything(broker: &mut Broker) -> Manifest {
     writer.group("transactional", Member::None, [1, 2]);
     writer.finished_transactions("early");
 
+    // Each of several directories has the format of a single one, backlog included.
+    let has_backlog = broker.data_dir().join("ringmain.json").exists();
+    // A dynamic setting would be stored in the fixture.
+    broker.add_config(&format!("{OVERLOAD} = {has_backlog}"));
     broker.restart();
     *writer.wire = broker.wire();
     writer.alter_topic("codecs", "retention.ms", "172800000");
@@ -59,8 +63,7 @@ pub fn everything(broker: &mut Broker) -> Manifest {
     writer.begin_transaction("open");
     writer.append(("transactions", 0), NONE, None, small("after-open"));
     writer.every_codec();
-    // Each of several directories has the format of a single one, backlog included.
-    if broker.data_dir().join("ringmain.json").exists() {
+    if has_backlog {
         writer.backlog(broker);
     }
     writer.append(("codecs", 0), NONE, None, small("last-record"));
@@ -222,13 +225,12 @@ impl Writer<'_> {
     /// Runs of rolled segments and of the active one, in several backlog files.
     fn backlog(&mut self, broker: &Broker) {
         self.create("backlog", 1, &[SMALL_SEGMENTS]);
-        Load::create(broker).defer(&["backlog-0"], || {
-            for _ in 0..8 {
+        defer(broker.data_dir(), &["backlog-0"], || {
+            for _ in 0..4 {
                 let records = vec![(None, Some("x".repeat(RUN_BYTES)))];
                 self.append(("backlog", 0), NONE, None, records);
             }
         });
-        calls::delete_topic(self.wire, Load::TOPIC);
     }
 
     fn groups(&mut self) {

@@ -169,7 +169,7 @@ impl Node {
     /// Also toggles compaction, because only a non-compacted log defers writes to the backlog.
     fn force_overload(&self, is_forced: bool) {
         for core in &self.cores {
-            core.storage.commit_log().unwrap().force_overload(is_forced);
+            core.storage.backlog.is_overload_forced.set(is_forced);
         }
         self.partition.log.set_config(ringmain_storage::LogConfig {
             is_compacted: !is_forced,

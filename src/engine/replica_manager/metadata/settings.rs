@@ -41,6 +41,10 @@ impl ReplicaManager {
 
     /// To be called when the broker's settings have changed.
     pub(crate) async fn follow_core_config(&self) {
+        let is_overload_forced = self.config().disks.is_overload_forced;
+        for store in self.stores() {
+            (store.storage.backlog.is_overload_forced).set(is_overload_forced);
+        }
         let config = self.config().of_core(self.0.metrics.core());
         let former_budgets = self.budgets();
         let former = self.0.budgets.replace_config(config);

@@ -14,8 +14,6 @@ use ringmain_io::disk::{Disk, local_task};
 pub(super) struct BacklogFiles<D: Disk> {
     core: Option<Rc<CoreBacklog<D>>>,
     pub pressure: Pressure,
-    /// Forces an overload in simulations, whose loads are too small to cause one.
-    is_forced: bool,
     pub file_bytes: u64,
     /// The number of runs in the current file, including those in flight.
     pub runs: usize,
@@ -32,7 +30,6 @@ impl<D: Disk> BacklogFiles<D> {
         Self {
             core: None,
             pressure: Pressure::new(Instant::now()),
-            is_forced: false,
             file_bytes: 0,
             runs: 0,
             current: None,
@@ -41,6 +38,10 @@ impl<D: Disk> BacklogFiles<D> {
             is_refused: false,
             creation_failed: false,
         }
+    }
+
+    fn is_forced(&self) -> bool {
+        (self.core.as_ref()).is_some_and(|it| it.is_overload_forced.get())
     }
 
     pub fn has_file(&self) -> bool {
@@ -57,7 +58,7 @@ impl<D: Disk> BacklogFiles<D> {
 
 impl<D: Disk> State<D> {
     fn is_overloaded(&self) -> bool {
-        self.advice.writes_once || self.backlog.pressure.is_overloaded() || self.backlog.is_forced
+        self.advice.writes_once || self.backlog.pressure.is_overloaded() || self.backlog.is_forced()
     }
 }
 
@@ -67,11 +68,6 @@ impl<D: Disk> CommitLog<D> {
         let files = &mut self.state.borrow_mut().backlog;
         files.file_bytes = core.file_bytes();
         files.core = Some(core).filter(|_| files.file_bytes >= self.group_bytes_max as u64);
-    }
-
-    #[cfg(any(test, feature = "testing"))]
-    pub fn force_overload(&self, is_forced: bool) {
-        self.state.borrow_mut().backlog.is_forced = is_forced;
     }
 
     /// Whether the disk is the bottleneck.
@@ -88,7 +84,7 @@ impl<D: Disk> CommitLog<D> {
     /// of all logs is too expensive for a transient overload.
     pub(crate) fn wants_small_runs(&self) -> bool {
         let state = self.state.borrow();
-        state.advice.writes_once || (state.advice.is_limited && state.backlog.is_forced)
+        state.advice.writes_once || (state.advice.is_limited && state.backlog.is_forced())
     }
 
     /// Whether the backlog lane accepts runs. Under overload, this also starts creating the next file if none is ready.

@@ -395,8 +395,8 @@ impl Node {
 
     /// The loads here are too small for a real overload.
     pub fn force_overload(&self, is_forced: bool) {
-        for commit_log in self.cores.iter().flat_map(|it| it.storage.commit_log()) {
-            commit_log.force_overload(is_forced);
+        for core in &self.cores {
+            core.storage.backlog.is_overload_forced.set(is_forced);
         }
     }
 
