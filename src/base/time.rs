@@ -11,6 +11,12 @@ pub struct TimestampMs(pub i64);
 impl TimestampMs {
     pub const NONE: Self = Self(-1);
 
+    /// Whether retention can take a record's age from this timestamp. It cannot if there is none, or if a producer gave
+    /// seconds by mistake: as milliseconds, the seconds of the years 2010 to 2286 are all in early 1970.
+    pub fn tells_age(self) -> bool {
+        self.0 >= 0 && !(1_262_304_000..10_000_000_000).contains(&self.0)
+    }
+
     /// Reads the wall clock. Decision logic must take the time as an argument instead.
     pub fn now() -> Self {
         let since_epoch = SystemTime::now()

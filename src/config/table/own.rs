@@ -132,8 +132,8 @@ pub(super) const ROWS: &[Setting] = settings! {
     ["ringmain.rebalance.disk.max.percent", Int, "80", Between(20, 98), ClusterWide, Effective,
       "A disk that is fuller gives up replicas until it is 10 points below this, and new partitions avoid it."],
     ["ringmain.rebalance.mode", String, "auto", OneOf(&["auto", "off", "repair", "continuous"]), ClusterWide, Effective,
-      "What the cluster moves by itself. `repair` rebuilds the replicas of dead nodes, and relieves nearly full \
-       disks. `continuous` also evens out racks, disk space and traffic. `auto` is `repair`, or `off` in a cluster \
+      "What the cluster moves by itself. `repair` rebuilds the replicas of dead nodes, relieves nearly full \
+       disks, and spreads partitions over racks. `continuous` also evens out disk space and traffic. `auto` is `repair`, or `off` in a cluster \
        that was upgraded from 0.4.0 or earlier. The value in the controller's file counts for all nodes."],
     ["ringmain.rebalance.node.moves.max", Int, "2", Between(1, 50), ClusterWide, Effective,
       "The most automatic copies that a node sends and receives at a time."],

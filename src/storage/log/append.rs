@@ -109,7 +109,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
         inner.place(&mut state, &batch);
         state.active().last_append.set(Some(now));
-        if batch.max_timestamp.0 < 0 && len > BATCH_HEADER_BYTES {
+        if !batch.max_timestamp.tells_age() && len > BATCH_HEADER_BYTES {
             state.active().has_untimed.set(Some(true));
         }
         let commit_log = inner.core.commit_log();

@@ -182,8 +182,8 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         Ok(greatest)
     }
 
-    /// Whether all records of a segment are older than `cutoff`. Those without a timestamp count from the
-    /// segment's last append.
+    /// Whether all records of a segment are older than `cutoff`. Those whose timestamp does not
+    /// [tell their age](TimestampMs::tells_age) count from the segment's last append.
     pub(super) async fn is_older(
         self: &Rc<Self>,
         segment: &Rc<Segment<D::File>>,
@@ -210,7 +210,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
             if self.state.borrow().is_closed() {
                 return Ok(true); // a deletion of the log is waiting for this scan
             }
-            found = batch.records_count() > 0 && batch.max_timestamp().0 < 0;
+            found = batch.records_count() > 0 && !batch.max_timestamp().tells_age();
             position += batch.len() as u64;
         }
         // An append may have come meanwhile.

@@ -47,7 +47,7 @@ pub struct Segment<F: DiskFile> {
     pub first_append: Cell<Option<TimestampMs>>,
     /// The broker's clock at the last append; `None` if only the file's modification time is known.
     pub last_append: Cell<Option<TimestampMs>>,
-    /// Whether a batch has records but no timestamp; `None` until the file is scanned for it.
+    /// Whether a batch has records but no timestamp that tells their age; `None` until the file is scanned for it.
     pub has_untimed: Cell<Option<bool>>,
     /// The tombstones that compaction has retained here; `None` until the file is rewritten or scanned for them.
     pub(super) tombstones: Cell<Option<Tombstones>>,

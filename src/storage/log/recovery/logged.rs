@@ -35,7 +35,7 @@ impl Patch {
     fn has_untimed(&self) -> bool {
         let mut rest = &self.bytes[..];
         while let Ok(batch) = BatchView::header(rest) {
-            if batch.max_timestamp().0 < 0 {
+            if !batch.max_timestamp().tells_age() {
                 return true;
             }
             rest = rest.get(batch.len()..).unwrap_or_default();

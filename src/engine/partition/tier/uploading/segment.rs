@@ -172,7 +172,7 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
                 .assign(batch.leader_epoch(), batch.base_offset());
             if batch.records_count() > 0 {
                 scan.meta.add(&batch, self.tiering.settings.range_bytes);
-                scan.has_untimed |= batch.max_timestamp().0 < 0;
+                scan.has_untimed |= !batch.max_timestamp().tells_age();
             } else {
                 pieces.push(batches.slice(kept_from..position));
                 kept_from = position + batch.len();
