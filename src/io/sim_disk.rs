@@ -106,6 +106,7 @@ impl SimDisk {
                 free_bytes: u64::MAX,
                 flushes_lie: false,
                 writes_lie: false,
+                loses_all_unflushed: false,
                 held_flushes: None,
                 fetched_bytes: BTreeMap::new(),
                 open_files: Arc::default(),
@@ -227,13 +228,22 @@ impl SimDisk {
         self.lock().flushes_lie = true;
     }
 
+    /// Makes the next power loss keep nothing that no flush has covered, whatever its seed is.
+    pub fn lose_all_unflushed(&self) {
+        let mut state = self.lock();
+        (state.loses_all_unflushed, state.flushes_reach_others) = (true, false);
+    }
+
     /// Returns the disk after a power loss. `seed` selects which non-durable data survives.
     pub fn crash(&self, seed: u64) -> Self {
         let mut state = self.lock();
         state.crashed = true;
         let mut random = SimRandom::new(seed);
         // Some crashes lose nearly all, some nearly nothing, most are in between.
-        let kept_percent = [0, 10, 50, 90, 100][random.below(5) as usize];
+        let kept_percent = match state.loses_all_unflushed {
+            true => 0,
+            false => [0, 10, 50, 90, 100][random.below(5) as usize],
+        };
         let reached = state.reached;
         let inodes = state
             .inodes

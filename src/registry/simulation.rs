@@ -4,6 +4,8 @@
 //! Any node decides at any position, as a partitioned leader would, and its append arrives late or not at all. Nodes
 //! restart, and compaction overtakes them. The log begins with records from racing third-party registries.
 
+mod flaws;
+
 use std::collections::{HashMap, HashSet};
 
 use rand::rngs::ChaCha8Rng;
@@ -41,6 +43,8 @@ struct Node {
 struct World {
     random: ChaCha8Rng,
     flaw: Option<Flaw>,
+    /// The probability of a crash between the batches of a change.
+    crash_probability: f64,
     /// Batches, of which compaction leaves parts.
     log: Vec<Vec<(i64, Record)>>,
     log_end: i64,
@@ -53,6 +57,26 @@ struct World {
 }
 
 impl World {
+    fn new(seed: u64, flaw: Option<Flaw>, crash_probability: f64) -> Self {
+        let mut world = Self {
+            random: ChaCha8Rng::seed_from_u64(seed),
+            flaw,
+            crash_probability,
+            log: Vec::new(),
+            log_end: 0,
+            nodes: [(); 3].map(|()| restarted()),
+            reference: Replica::default(),
+            served: HashMap::new(),
+            changes: 0,
+        };
+        let config = br#"{"compatibilityLevel":"NONE"}"#.to_vec();
+        world.append(vec![Record::raw(
+            Key::Config(":.__GLOBAL:".to_owned()).encode(),
+            Some(config),
+        )]);
+        world
+    }
+
     fn request(&mut self) -> Request {
         let context = CONTEXTS[usize::from(self.random.random_bool(0.2))];
         let subject = format!("{context}s{}", self.random.random_range(0..3));
@@ -117,11 +141,6 @@ impl World {
 
     /// Other registries append without a condition, keep no ids, and spell keys in their own ways.
     fn write_history(&mut self) {
-        let config = br#"{"compatibilityLevel":"NONE"}"#.to_vec();
-        self.append(vec![Record::raw(
-            Key::Config(":.__GLOBAL:".to_owned()).encode(),
-            Some(config),
-        )]);
         let mut late = Vec::new();
         for _ in 0..self.random.random_range(0..30) {
             let request = self.request();
@@ -138,14 +157,15 @@ impl World {
             for mut record in std::mem::take(&mut late) {
                 record.author = Author::Other;
                 if self.random.random_bool(0.6) {
-                    record.key = serde_json::from_slice::<Value>(&record.key)
-                        .unwrap()
-                        .to_string()
-                        .into();
+                    respell(&mut record);
                 }
                 self.append(vec![record]);
             }
         }
+        self.repair();
+    }
+
+    fn repair(&mut self) {
         while self.decide(0, &Request::new("GET", "/", "")) {
             self.deliver(0);
             self.catch_up(0);
@@ -192,8 +212,7 @@ impl World {
         }
         if !change.is_empty() {
             self.changes += 1;
-            // A crash between the batches of a change.
-            if self.random.random_bool(0.1) {
+            if self.random.random_bool(self.crash_probability) {
                 records.truncate(self.random.random_range(1..=records.len()));
             }
             if self.flaw == Some(Flaw::OneSpelling) {
@@ -295,6 +314,12 @@ fn restarted() -> Node {
     }
 }
 
+/// Writes the key's fields in another order.
+fn respell(record: &mut Record) {
+    let key: Value = serde_json::from_slice(&record.key).unwrap();
+    record.key = key.to_string().into();
+}
+
 fn is_retired(record: &Record) -> bool {
     matches!(Key::decode(&record.key), Some((Key::Retired(..), _)))
 }
@@ -336,17 +361,8 @@ fn describe(replica: &Replica) -> Vec<String> {
 }
 
 /// Returns the number of changes.
-fn run(seed: u64, flaw: Option<Flaw>) -> Result<usize, String> {
-    let mut world = World {
-        random: ChaCha8Rng::seed_from_u64(seed),
-        flaw,
-        log: Vec::new(),
-        log_end: 0,
-        nodes: [(); 3].map(|()| restarted()),
-        reference: Replica::default(),
-        served: HashMap::new(),
-        changes: 0,
-    };
+fn run(seed: u64) -> Result<usize, String> {
+    let mut world = World::new(seed, None, 0.1);
     world.write_history();
     // The invariant applies from here on: the other registries may have reused ids.
     (0..3).for_each(|node| world.catch_up(node));
@@ -383,24 +399,8 @@ fn registry_seeds_keep_every_id() {
     );
     let mut changes = 0;
     for seed in first..first + count {
-        changes += run(seed, None)
-            .unwrap_or_else(|it| panic!("RINGMAIN_REGISTRY_FIRST_SEED={seed}: {it}"));
+        changes +=
+            run(seed).unwrap_or_else(|it| panic!("RINGMAIN_REGISTRY_FIRST_SEED={seed}: {it}"));
     }
     assert!(changes as u64 > 30 * count, "{changes} changes");
-}
-
-#[test]
-fn planted_flaws_are_found() {
-    use Flaw::*;
-    for flaw in [
-        UnconditionalAppend,
-        NoRetiredIds,
-        OneSpelling,
-        NoReloadAfterGap,
-    ] {
-        assert!(
-            (0..40).any(|seed| run(seed, Some(flaw)).is_err()),
-            "{flaw:?}"
-        );
-    }
 }

@@ -76,16 +76,11 @@ fn a_batch_does_not_overtake_one_that_found_no_memory() {
 
 #[test]
 fn a_partition_stays_on_the_core_that_awaits_a_refused_batch() {
-    let (node, plan) = (NodeId(1), plan(3, 2, Never));
-    let script = (1..)
-        .map(|seed| {
-            Script::start(Plan {
-                seed,
-                ..plan.clone()
-            })
-        })
-        .find(|script| script.broker(node).unwrap().shards().len() == 2)
-        .unwrap();
+    let node = NodeId(1);
+    let script = Script::start(Plan {
+        shard_count: Some(2),
+        ..plan(3, 2, Never)
+    });
     let (broker, key) = (script.broker(node).unwrap(), script.key);
     let moves = || {
         let broker = Rc::clone(&broker);

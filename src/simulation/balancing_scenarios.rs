@@ -6,7 +6,7 @@ use super::faults::Injector;
 use super::members::TOPIC;
 use super::plan::{Cleanup, Plan};
 use super::script::{Script, plan};
-use super::seeds::{run_pinned, run_seeds};
+use super::seeds::run_seeds;
 use super::world::{Cluster, Stop, World};
 use ringmain_base::testing::sized;
 use ringmain_base::{NodeId, PartitionKey};
@@ -106,17 +106,8 @@ fn run(seed: u64) -> Cluster {
 #[test]
 #[ignore = "gate"]
 fn balancing_seeds_keep_the_invariants() {
-    run_seeds("balancing_seeds", sized(1, 10), run);
-}
-
-#[test]
-#[ignore = "long"]
-fn pinned_seeds_reach_every_event() {
-    run_pinned(
-        &[3, 27, 41],
-        &["repair", "disk_space", "rack_spread", "balance"],
-        run,
-    );
+    let expected = ["repair", "disk_space", "rack_spread", "balance"];
+    run_seeds("balancing_seeds", sized(1, 10), &expected, run);
 }
 
 #[test]

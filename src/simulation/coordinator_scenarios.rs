@@ -5,30 +5,38 @@ use std::sync::Arc;
 
 use super::broker::Broker;
 use super::clients::Load;
-use super::network::Kind;
+use super::members::{Member, TOPIC};
+use super::network::{Kind, Link};
 use super::plan::{Cleanup, Plan};
 use super::requests::{Acks, Request::Produce};
 use super::script::{assert_caught, plan};
-use super::seeds::isolated;
 use super::topics::CHANGING;
 use super::transacting::TransactionalProducer;
 use super::wire::Client;
 use super::world::{CLIENTS, Cluster, Stop};
 use ringmain_base::NodeId;
-use ringmain_base::seeds::assert_seeds_catch;
 use ringmain_engine::partition::flaws::Flaw;
 use ringmain_engine::replica_manager::coordinators::groups::OFFSETS_TOPIC;
 use ringmain_engine::replica_manager::coordinators::transactions::TRANSACTIONS_TOPIC;
 use ringmain_protocol::marker::TransactionResult::{Abort, Commit};
 
-pub fn start(seed: u64) -> Cluster {
-    let mut plan = Plan {
-        seed,
-        ..plan(3, 2, Cleanup::Never)
-    };
-    plan.topics[0].name = "t1".to_owned();
+/// From the coordinator to the topic's leader.
+const MARKERS: Link = (NodeId(4), NodeId(1), Kind::Request);
+const OFFSET_IS_LOST: &str = "an acknowledged offset is lost";
+
+/// Node 1 leads the topic, and node 4 is both coordinators.
+pub fn plan_with_coordinators() -> Plan {
+    let mut plan = plan(3, 2, Cleanup::Never);
+    plan.topics[0].name = TOPIC.to_owned();
     plan.add_coordinators(|| [4, 5, 3].map(NodeId).into());
-    Cluster::start(plan)
+    plan
+}
+
+pub fn start(seed: u64) -> Cluster {
+    Cluster::start(Plan {
+        seed,
+        ..plan_with_coordinators()
+    })
 }
 
 /// Powers off the topic's leader, which loses everything that it appended during `meanwhile`.
@@ -185,62 +193,171 @@ fn a_transaction_opens_only_in_a_topic_that_its_coordinator_knows() {
     );
 }
 
+/// Tries to commit an offset for two seconds. Returns whether it was acknowledged.
+fn commit_offset(cluster: &Cluster) -> bool {
+    let world = Rc::clone(cluster);
+    cluster.block_on(CLIENTS, async move {
+        let mut member = Member::standalone(&world, "group");
+        let committed = async {
+            while member.commit_next(TOPIC).await.is_none() {
+                world.clients.sleep(50).await;
+            }
+        };
+        world.clients.timeout(2_000, committed).await.is_some()
+    })
+}
+
+fn lose_an_offset_with_its_coordinator() {
+    let cluster = start(1);
+    assert!(commit_offset(&cluster));
+    lose_leader(&cluster, OFFSETS_TOPIC, || _ = commit_offset(&cluster));
+    cluster.check_convergence();
+}
+
 #[test]
-#[ignore = "long"]
-fn the_ledger_catches_broken_rules_of_coordinators() {
-    use Flaw::{LoadBeforeCommit, NoResumeAfterLoad, OutputBeforeCommit};
-    let rows = [
-        (
-            1,
-            (
-                OutputBeforeCommit,
-                OFFSETS_TOPIC,
-                "an acknowledged offset is lost",
-            ),
-        ),
-        (
-            6,
-            (
-                OutputBeforeCommit,
-                OFFSETS_TOPIC,
-                "a partition has two owners",
-            ),
-        ),
-        (
-            28,
-            (
-                OutputBeforeCommit,
-                TRANSACTIONS_TOPIC,
-                "a transaction has two outcomes",
-            ),
-        ),
-        (
-            2,
-            (
-                OutputBeforeCommit,
-                TRANSACTIONS_TOPIC,
-                "two producers have one epoch",
-            ),
-        ),
-        (
-            0,
-            (
-                LoadBeforeCommit,
-                OFFSETS_TOPIC,
-                "an acknowledged offset is lost",
-            ),
-        ),
-        (
-            4,
-            (
-                NoResumeAfterLoad,
-                TRANSACTIONS_TOPIC,
-                "no transaction hangs",
-            ),
-        ),
-    ];
-    assert_seeds_catch(&rows, |seed, (flaw, topic, violation)| {
-        isolated(|| flaw.during(|| fail_over(topic, seed)))
-            .is_err_and(|message| message.contains(violation))
+#[ignore = "gate"]
+fn an_offset_is_acknowledged_only_when_it_is_committed() {
+    let scenario = lose_an_offset_with_its_coordinator;
+    scenario();
+    assert_caught(Flaw::OutputBeforeCommit, OFFSET_IS_LOST, scenario);
+}
+
+/// A new member tries to join a classic group for two seconds. Returns whether it has got its assignment.
+fn join(cluster: &Cluster) -> bool {
+    let world = Rc::clone(cluster);
+    cluster.block_on(CLIENTS, async move {
+        let mut member = Member::new(&world, "classic", "");
+        let joined = async {
+            while member.join_and_sync().await.is_none() {
+                world.clients.sleep(50).await;
+            }
+        };
+        world.clients.timeout(2_000, joined).await.is_some()
+    })
+}
+
+fn lose_a_generation_with_its_coordinator() {
+    let cluster = start(1);
+    assert!(commit_offset(&cluster));
+    lose_leader(&cluster, OFFSETS_TOPIC, || _ = join(&cluster));
+    cluster.check_convergence();
+    assert!(join(&cluster));
+}
+
+#[test]
+#[ignore = "gate"]
+fn an_assignment_is_sent_only_when_its_generation_is_committed() {
+    let scenario = lose_a_generation_with_its_coordinator;
+    scenario();
+    assert_caught(
+        Flaw::OutputBeforeCommit,
+        "a partition has two owners",
+        scenario,
+    );
+}
+
+fn lose_an_epoch_with_its_coordinator() {
+    let cluster = start(1);
+    init(&cluster, false).expect("the coordinator answers");
+    lose_leader(&cluster, TRANSACTIONS_TOPIC, || drop(init(&cluster, false)));
+    cluster.check_convergence();
+    init(&cluster, false).expect("the new coordinator answers");
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_producer_gets_its_epoch_only_when_that_is_committed() {
+    let scenario = lose_an_epoch_with_its_coordinator;
+    scenario();
+    assert_caught(
+        Flaw::OutputBeforeCommit,
+        "two producers have one epoch",
+        scenario,
+    );
+}
+
+/// Opens a transaction, and keeps the coordinator's markers from reaching its partition. The returned closure tries
+/// briefly to commit the transaction.
+fn open_a_transaction_without_markers(cluster: &Cluster) -> impl FnOnce() {
+    let (mut producer, key) = (init(cluster, true).unwrap(), cluster.key_of(TOPIC));
+    let (mut producer, number) = cluster.block_on(CLIENTS, async move {
+        let number = producer.begin();
+        let request = Produce(producer.next_batch(key, number), Acks::All);
+        producer.client.request_leader(key, request).await.unwrap();
+        (producer, number)
     });
+    cluster.hold(MARKERS);
+    move || {
+        let world = Rc::clone(cluster);
+        cluster.block_on(CLIENTS, async move {
+            world
+                .clients
+                .timeout(300, producer.end(number, Commit))
+                .await;
+        });
+    }
+}
+
+fn lose_a_commit_with_its_coordinator() {
+    let cluster = start(1);
+    let try_to_commit = open_a_transaction_without_markers(&cluster);
+    lose_leader(&cluster, TRANSACTIONS_TOPIC, || {
+        try_to_commit();
+        cluster.stop_node(MARKERS.0, Stop::PowerLoss);
+        cluster.drop_held(MARKERS);
+    });
+    cluster.check_convergence();
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_commit_is_confirmed_only_when_its_decision_is_committed() {
+    let scenario = lose_a_commit_with_its_coordinator;
+    scenario();
+    assert_caught(
+        Flaw::OutputBeforeCommit,
+        "a transaction has two outcomes",
+        scenario,
+    );
+}
+
+fn lose_a_coordinator_before_its_markers_arrive() {
+    let cluster = start(1);
+    open_a_transaction_without_markers(&cluster)();
+    cluster.stop_node(MARKERS.0, Stop::PowerLoss);
+    cluster.drop_held(MARKERS);
+    cluster.heal();
+    cluster.check_convergence();
+    assert_eq!(cluster.ledger.result_of(0), Some(Commit));
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_new_coordinator_sends_the_markers_of_its_predecessor() {
+    let scenario = lose_a_coordinator_before_its_markers_arrive;
+    scenario();
+    assert_caught(Flaw::NoResumeAfterLoad, "no transaction hangs", scenario);
+}
+
+/// Node 5 becomes the coordinator, and for a while cannot learn that the last offset is committed.
+fn load_a_log_with_an_old_high_watermark() {
+    let cluster = start(1);
+    let key = cluster.key_of(OFFSETS_TOPIC);
+    assert!(commit_offset(&cluster));
+    cluster.stop_node(NodeId(4), Stop::PowerLoss);
+    cluster.hold((NodeId(3), NodeId(5), Kind::Request));
+    let successor = cluster.replica(NodeId(5), key).unwrap();
+    cluster.run_until("node 5 leads", || successor.is_leader());
+    cluster.run_for(200);
+    assert!(successor.high_watermark() < successor.log_end());
+    cluster.heal();
+    cluster.check_convergence();
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_new_coordinator_also_loads_the_records_above_its_high_watermark() {
+    let scenario = load_a_log_with_an_old_high_watermark;
+    scenario();
+    assert_caught(Flaw::LoadBeforeCommit, OFFSET_IS_LOST, scenario);
 }

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use super::disks::FIRST;
 use super::plan::Cleanup::Never;
 use super::plan::Plan;
 use super::producer::{Library, Producer};
@@ -10,37 +11,26 @@ use super::requests::{Acks, Request};
 use super::script::{Script, assert_caught, plan};
 use super::topics::CHANGING;
 use super::world::CLIENTS;
-use ringmain_base::NodeId;
+use ringmain_base::{NodeId, Offset};
 use ringmain_engine::partition::flaws::Flaw;
 
-/// librdkafka gives up when the disk is full. Returns whether one of its failed batches is committed when there is space
-/// again. That depends on whether the batch has found room in the commit log.
-fn give_up_on_a_full_disk(seed: u64) -> bool {
-    let script = Script::start(Plan {
-        seed,
-        ..plan(1, 1, Never)
-    });
-    let (world, key) = (Rc::clone(&script), script.key);
-    script.exhaust_disk(NodeId(1), true);
-    script.block_on(CLIENTS, async move {
-        let mut producer = Producer::start(&world, key, Library::Librdkafka)
-            .await
-            .unwrap();
-        while producer.flush(0).await {
-            (0..5).for_each(|_| producer.push(Batch::plain(vec![(1, Some(1)); 60])));
-        }
-    });
-    script.run_for(500);
-    let committed = script.history(key).committed_end();
-    script.exhaust_disk(NodeId(1), false);
-    script.run_for(2_000);
-    let has_grown = script.history(key).committed_end() > committed;
-    script.finish();
-    has_grown
-}
-
+/// librdkafka gives up on a batch while the disk is full. The batch is committed when there is space again.
 fn commit_a_batch_that_has_failed() {
-    assert!((0..50).any(give_up_on_a_full_disk));
+    let (script, node) = (Script::start(plan(1, 1, Never)), NodeId(1));
+    let (world, key) = (Rc::clone(&script), script.key);
+    let started = async move { Producer::start(&world, key, Library::Librdkafka).await };
+    let mut producer = script.block_on(CLIENTS, started).unwrap();
+    // On such a file system, even the preallocated commit log cannot take the batch.
+    script.disk(node, FIRST).set_copies_on_write(true);
+    script.exhaust_disk(node, true);
+    producer.push(script.record());
+    assert!(!script.block_on(CLIENTS, async move { producer.flush(0).await }));
+    assert_eq!(script.history(key).committed_end(), Offset(1));
+    script.exhaust_disk(node, false);
+    script.run_until("the batch is committed", || {
+        script.history(key).committed_end() == Offset(2)
+    });
+    script.finish();
 }
 
 #[test]

@@ -107,7 +107,8 @@ impl Broker {
 
     /// The steps of `node::log_dirs` that follow its checks of the directories' identities.
     pub fn prepare_dirs(&self, image: &MetadataImage, deleted: &BTreeSet<TopicId>) -> Arc<LogDirs> {
-        let (world, shard_count) = (&self.world, self.world.pick(&[1, 2, 2, 3]));
+        let world = &self.world;
+        let shard_count = (world.plan.shard_count).unwrap_or_else(|| world.pick(&[1, 2, 2, 3]));
         for dir in world.dirs() {
             SimFolders::create_dir(path_of(dir)).unwrap();
             blocking(path_of(dir), async |disk| {

@@ -92,7 +92,8 @@ impl Hooks for SimHooks {
         let world = &self.broker().world;
         setup.backlog = |_, _, _, _, _| BacklogSetup::SIMULATED;
         setup.core_config.tail_cache_bytes = world.pick(&[1_000, 100_000]);
-        setup.core_config.direct_bytes = world.pick(&[400, 9_000]);
+        setup.core_config.direct_bytes =
+            (world.plan.direct_bytes).unwrap_or_else(|| world.pick(&[400, 9_000]));
         // The small size gives pages of two entries, and saves entries early.
         setup.budgets.index_cache = setup.core_config.tail_cache_bytes;
     }

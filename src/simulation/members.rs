@@ -35,7 +35,7 @@ const REBALANCE_TIMEOUT_MS: i32 = 1_000;
 /// An offset, and the leader epoch of the record before it.
 type Committed = (i64, LeaderEpoch);
 
-struct Member {
+pub struct Member {
     client: Client,
     group: &'static str,
     id: Text,
@@ -55,9 +55,10 @@ impl Load {
     async fn run_reader(self: Rc<Self>) {
         let (world, key) = (&self.world, self.world.key_of(TOPIC));
         let (mut read_end, mut read_epoch) = (Offset::ZERO, LeaderEpoch::UNKNOWN);
-        let (mut member, mut consumer) =
-            (Member::new(world, "reader", ""), Consumer::new(world, key));
-        member.generation = -1;
+        let (mut member, mut consumer) = (
+            Member::standalone(world, "reader"),
+            Consumer::new(world, key),
+        );
         let partition = ("reader".into(), TOPIC.into());
         while self.pause(1_000).await {
             let Some((committed, _)) = member.client.fetch_offset(&partition).await else {
@@ -170,7 +171,7 @@ impl Load {
 }
 
 impl Member {
-    fn new(world: &Rc<World>, group: &'static str, id: &str) -> Self {
+    pub fn new(world: &Rc<World>, group: &'static str, id: &str) -> Self {
         Self {
             client: Client::new(world),
             group,
@@ -179,8 +180,16 @@ impl Member {
         }
     }
 
+    /// A consumer that commits offsets without joining its group.
+    pub fn standalone(world: &Rc<World>, group: &'static str) -> Self {
+        Self {
+            generation: -1,
+            ..Self::new(world, group, "")
+        }
+    }
+
     /// Returns the member's topics. A leader assigns at random.
-    async fn join_and_sync(&mut self) -> Option<Vec<&'static str>> {
+    pub async fn join_and_sync(&mut self) -> Option<Vec<&'static str>> {
         let world = Rc::clone(&self.client.world);
         let join = JoinGroupRequest::default()
             .with_group_id(text(self.group))
@@ -254,10 +263,17 @@ impl Member {
     async fn consume(&mut self, owned: &[&'static str]) -> Option<()> {
         let world = Rc::clone(&self.client.world);
         let topic = (!owned.is_empty()).then(|| world.pick(owned))?;
-        let partition = (self.group.into(), topic.into());
         if world.percent(40) {
+            let partition = (self.group.into(), topic.into());
             return self.client.check_offset(&partition).await;
         }
+        self.commit_next(topic).await
+    }
+
+    /// Commits an offset that is higher than any before. Returns `None` unless that is acknowledged.
+    pub async fn commit_next(&mut self, topic: &'static str) -> Option<()> {
+        let world = Rc::clone(&self.client.world);
+        let partition = (self.group.into(), topic.into());
         let offset = world.ledger.next_number() as i64;
         world.ledger.begin_commit(&partition, offset);
         let committed = self.commit(topic, (offset, LeaderEpoch::UNKNOWN)).await;

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use super::clients::Load;
 use super::disks::{FIRST, SECOND};
 use super::plan::{Cleanup, Plan};
+use super::records::Batch;
 use super::requests::Request;
 use super::script::{Script, assert_caught, plan};
-use super::seeds::{isolated, run_pinned, run_seeds};
-use super::world::Cluster;
-use ringmain_base::seeds::assert_seeds_catch;
+use super::seeds::run_seeds;
+use super::world::{Cluster, Stop};
 use ringmain_base::testing::sized;
 use ringmain_base::{NodeId, ShardId};
 use ringmain_engine::partition::flaws::Flaw;
@@ -63,12 +63,6 @@ fn run(seed: u64) -> Cluster {
 #[test]
 #[ignore = "gate"]
 fn move_seeds_keep_the_invariants() {
-    run_seeds("move_seeds", sized(2, 30), run);
-}
-
-#[test]
-#[ignore = "long"]
-fn pinned_seeds_reach_every_event() {
     let expected = [
         "core move",
         "core move of a set",
@@ -77,36 +71,72 @@ fn pinned_seeds_reach_every_event() {
         "interrupted disk move",
         "topic created again",
     ];
-    run_pinned(&[11, 14], &expected, run);
+    run_seeds("move_seeds", sized(2, 30), &expected, run);
+}
+
+/// After the move, only the commit log of the new core has the last record.
+fn crash_after_a_core_move() {
+    let script = Script::start(Plan {
+        shard_count: Some(2),
+        direct_bytes: Some(9_000),
+        checkpoint_interval_ms: Some(600_000),
+        ..plan(1, 1, Cleanup::Never)
+    });
+    let (node, key) = (NodeId(1), script.key);
+    script.run_until("the replica has moved", || {
+        let broker = script.broker(node).unwrap();
+        let moved = script.block_on(node, async move { broker.move_replica(key).await });
+        moved.is_some()
+    });
+    script.commit(script.record());
+    script.stop_node(node, Stop::Kill);
+    script.finish();
 }
 
 #[test]
 #[ignore = "gate"]
-fn a_flaw_in_a_handover_fails_a_seed() {
-    let rows = [
-        (24, Flaw::MoveWithoutCheckpoint),
-        (1, Flaw::HandoverWithoutInstall),
-    ];
-    assert_seeds_catch(&rows, |seed, flaw| {
-        isolated(|| flaw.during(|| drop(run(seed)))).is_err()
+fn a_startup_finds_the_records_that_a_replica_logged_on_another_core() {
+    crash_after_a_core_move();
+    assert_caught(Flaw::MoveWithoutCheckpoint, "", crash_after_a_core_move);
+}
+
+fn crash_after_a_disk_move() {
+    let script = Script::start(Plan {
+        disk_count: 2,
+        ..plan(1, 1, Cleanup::Never)
     });
-    // Without the flaws, these seeds pass.
-    for (seed, _) in rows {
-        run(seed);
+    let (node, key) = (NodeId(1), script.key);
+    let target = match script.dir_of(node, key) {
+        FIRST => SECOND,
+        _ => FIRST,
+    };
+    script.on_broker(node, 0, move |it| it.request_move_to(key, target));
+    script.run_until("the replica has moved", || {
+        script.trace.count_of("disk move") == 1
+    });
+    script.run_for(500);
+    // The new segment needs the folder.
+    while script.replica(1).log().segments().len() < 3 {
+        script.commit(Batch::plain(vec![(1, Some(1)); 100]));
     }
+    script.run_for(500);
+    script.stop_node(node, Stop::Kill);
+    script.finish();
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_replica_has_its_folder_when_it_takes_appends_on_another_disk() {
+    crash_after_a_disk_move();
+    assert_caught(Flaw::HandoverWithoutInstall, "", crash_after_a_disk_move);
 }
 
 fn move_a_new_replica_to_a_core_that_is_behind() {
     let node = NodeId(2);
-    let mut scripts = (1..).map(|seed| {
-        Script::start(Plan {
-            seed,
-            ..plan(1, 1, Cleanup::Never)
-        })
+    let script = Script::start(Plan {
+        shard_count: Some(2),
+        ..plan(1, 1, Cleanup::Never)
     });
-    let script = scripts
-        .find(|it| it.broker(node).unwrap().shards().len() == 2)
-        .unwrap();
     let (broker, key) = (script.broker(node).unwrap(), script.key);
     let other = broker.shard(ShardId(1 - broker.owner(key).id().0));
     let busy = other.replicas().image_lock().try_acquire(1).unwrap();
@@ -171,14 +201,10 @@ fn an_old_copy_is_not_taken_for_a_folder_that_was_moved_by_hand() {
 }
 
 fn move_a_connection_with_pipelined_requests() {
-    let start = |seed| {
-        Script::start(Plan {
-            seed,
-            ..plan(1, 1, Cleanup::Never)
-        })
-    };
-    let has_cores = |it: &Script| it.broker(NodeId(1)).unwrap().shards().len() > 1;
-    let script = (1..).map(start).find(has_cores).unwrap();
+    let script = Script::start(Plan {
+        shard_count: Some(2),
+        ..plan(1, 1, Cleanup::Never)
+    });
     while script.trace.count_of("connection moved") < 3 {
         for delay_ms in [0, 50] {
             script.on_broker(NodeId(1), delay_ms, |it| {

@@ -8,6 +8,7 @@ use ringmain_base::{PartitionKey, ShardId};
 use ringmain_engine::replica_manager::core_moves::{MoveRefusal, Owners};
 use ringmain_engine::shard::packing::Hosting;
 use ringmain_io::local::join_all;
+use ringmain_placement::log_dirs::DirIndex;
 
 impl Broker {
     pub fn is_moving(&self, key: PartitionKey) -> bool {
@@ -74,17 +75,20 @@ impl Broker {
 
     /// Acts like AlterReplicaLogDirs. Sometimes it names the current disk, which cancels a move.
     pub fn request_disk_move(&self, key: PartitionKey) {
-        let image = self.image();
-        if self.own_id().is_some()
-            && !self.has_failed_disk()
-            && self.replica(key).is_some()
-            && let Some((topic, _)) = image.partition(key)
-        {
-            let current = self.dirs().homes().dir_of(key);
-            let target = match (current == Some(FIRST)) == self.world.percent(90) {
+        if self.own_id().is_some() && !self.has_failed_disk() && self.replica(key).is_some() {
+            let is_on_first = self.dirs().homes().dir_of(key) == Some(FIRST);
+            let target = match is_on_first == self.world.percent(90) {
                 true => SECOND,
                 false => FIRST,
             };
+            self.request_move_to(key, target);
+        }
+    }
+
+    pub fn request_move_to(&self, key: PartitionKey, target: DirIndex) {
+        let image = self.image();
+        if let Some((topic, _)) = image.partition(key) {
+            let current = self.dirs().homes().dir_of(key);
             (self.dirs().moves).request(topic, key.partition, target, image.version(), || current);
         }
     }

@@ -118,6 +118,12 @@ impl World {
         self.network.borrow_mut().held.entry(link).or_default();
     }
 
+    /// Whether a message of the control plane waits on the link.
+    pub fn has_held_message(&self, link: Link) -> bool {
+        let network = self.network.borrow();
+        network.held.get(&link).is_some_and(|it| !it.is_empty())
+    }
+
     pub fn release(self: &Rc<Self>, link: Link) {
         let held = self.network.borrow_mut().held.remove(&link);
         for message in held.into_iter().flatten() {

@@ -8,7 +8,7 @@ use super::broker::{Broker, DATA_DIR};
 use super::clients::Load;
 use super::disks::FIRST;
 use super::plan::{Cleanup, Plan};
-use super::seeds::{run_pinned, run_seeds};
+use super::seeds::run_seeds;
 use super::world::{Cluster, Stop, World};
 use ringmain_base::NodeId;
 use ringmain_base::testing::sized;
@@ -115,12 +115,6 @@ fn start_without_a_file(seed: u64) -> Cluster {
 #[test]
 #[ignore = "gate"]
 fn absent_file_seeds_lose_nothing() {
-    run_seeds("absent_file_seeds", sized(2, 30), start_without_a_file);
-}
-
-#[test]
-#[ignore = "gate"]
-fn pinned_seeds_remove_every_kind_of_file() {
     let expected = [
         "absent folder",
         "absent segment",
@@ -128,7 +122,12 @@ fn pinned_seeds_remove_every_kind_of_file() {
         "offline replica",
         "exit",
     ];
-    run_pinned(&[1, 14, 15], &expected, start_without_a_file);
+    run_seeds(
+        "absent_file_seeds",
+        sized(4, 30),
+        &expected,
+        start_without_a_file,
+    );
 }
 
 /// Copies a stopped node. The returned closure restores the copy.
@@ -185,11 +184,11 @@ fn restore_a_rolling_backup(seed: u64) -> Cluster {
 #[test]
 #[ignore = "gate"]
 fn backup_seeds_lose_nothing() {
-    run_seeds("backup_seeds", sized(2, 10), restore_a_rolling_backup);
-}
-
-#[test]
-#[ignore = "gate"]
-fn a_pinned_seed_restores_a_backup() {
-    run_pinned(&[2], &["restored backup"], restore_a_rolling_backup);
+    let expected = ["restored backup"];
+    run_seeds(
+        "backup_seeds",
+        sized(3, 10),
+        &expected,
+        restore_a_rolling_backup,
+    );
 }

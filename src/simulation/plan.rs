@@ -14,6 +14,10 @@ pub struct Plan {
     pub node_count: i32,
     /// Per node: 1 or 2.
     pub disk_count: u16,
+    /// Each startup chooses these three at random, unless a scenario needs a value.
+    pub shard_count: Option<u16>,
+    pub direct_bytes: Option<usize>,
+    pub checkpoint_interval_ms: Option<u64>,
     /// Each begins with one partition.
     pub topics: Vec<Topic>,
     pub min_in_sync: usize,
@@ -83,6 +87,9 @@ impl Plan {
             seed,
             node_count,
             disk_count: 1,
+            shard_count: None,
+            direct_bytes: None,
+            checkpoint_interval_ms: None,
             topics: topics.collect(),
             min_in_sync: pick(random, &[1, 2, 2]),
             allows_unclean_election: random.percent(10),

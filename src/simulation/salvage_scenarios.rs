@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use futures_lite::future::block_on;
@@ -11,8 +11,8 @@ use super::broker::DATA_DIR;
 use super::clients::Load;
 use super::disks::FIRST;
 use super::operator_scenarios::start;
-use super::plan::Cleanup;
-use super::records::read;
+use super::plan::{Cleanup, Plan};
+use super::records::{Batch, read};
 use super::requests::{Acks, Request};
 use super::script::{Script, plan};
 use super::seeds::run_seeds;
@@ -23,6 +23,7 @@ use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey, TimestampMs};
 use ringmain_engine::partition::producers::snapshot_transactions;
 use ringmain_engine::partition::state::Isolation;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_io::sim_disk::SimDisk;
 use ringmain_io::sim_executor::SimExecutor;
 use ringmain_storage::names::{FileKind, file_name};
 use ringmain_storage::salvage::{Peers, Replica, SEGMENT_OFFSETS_MAX, Salvage};
@@ -30,6 +31,7 @@ use ringmain_storage::salvage::{Peers, Replica, SEGMENT_OFFSETS_MAX, Salvage};
 /// What the salvage has reported for a partition.
 #[derive(Default)]
 struct SalvageSummary {
+    causes: Vec<String>,
     lost: Vec<Range<Offset>>,
     /// The first of the offsets that were skipped because the log end is uncertain.
     skipped_from: Option<Offset>,
@@ -81,6 +83,7 @@ impl World {
                     format_args!("{}: {causes:?} {lost:?}", finding.replica.folder),
                 );
                 let shown = shown.entry(finding.replica.key).or_default();
+                shown.causes.extend(causes.iter().map(ToString::to_string));
                 shown.lost.extend(lost.iter().cloned());
                 if finding.is_end_uncertain && finding.end.0 >= SEGMENT_OFFSETS_MAX {
                     (shown.skipped_from).get_or_insert(finding.end.plus(-SEGMENT_OFFSETS_MAX));
@@ -90,6 +93,23 @@ impl World {
             salvage.apply(&replicas, findings).await.unwrap();
         });
         finished.is_some()
+    }
+
+    /// Starts the node, and checks its replicas against what the salvage has reported.
+    fn start_salvaged(
+        self: &Rc<Self>,
+        node: NodeId,
+        mut shown: BTreeMap<PartitionKey, SalvageSummary>,
+    ) {
+        self.machine(node).is_salvaged.set(true);
+        self.start_node(node);
+        self.run_until("all partitions are served", || {
+            let leads = |key| self.replica(node, key).is_some_and(|it| it.is_leader());
+            self.keys().into_iter().all(leads)
+        });
+        for key in self.keys() {
+            self.check_salvaged(node, key, &shown.remove(&key).unwrap_or_default());
+        }
     }
 
     /// Checks that the replica has every committed record that was not reported as lost, and that its transactions have
@@ -199,38 +219,86 @@ fn salvage_a_node(seed: u64) -> Cluster {
         },
     );
 
-    cluster.machine(node).is_salvaged.set(true);
-    cluster.start_node(node);
-    cluster.run_until("all partitions are served", || {
-        let replica = |key| cluster.broker(node)?.replica(key);
-        (cluster.keys().into_iter()).all(|key| replica(key).is_some_and(|it| it.is_leader()))
-    });
-    for key in cluster.keys() {
-        cluster.check_salvaged(node, key, &shown.remove(&key).unwrap_or_default());
-    }
+    cluster.start_salvaged(node, shown);
     cluster
 }
 
 #[test]
 fn salvage_seeds_lose_only_what_was_reported() {
-    run_seeds("salvage_seeds", sized(2, 100), salvage_a_node);
+    let expected = ["salvage", "interrupted salvage"];
+    run_seeds("salvage_seeds", sized(2, 100), &expected, salvage_a_node);
+}
+
+/// A sole replica whose appends all go through the one commit log of its node.
+fn start_alone(cleanup: Cleanup) -> Script {
+    Script::start(Plan {
+        shard_count: Some(1),
+        direct_bytes: Some(9_000),
+        checkpoint_interval_ms: Some(1_000),
+        ..plan(1, 1, cleanup)
+    })
+}
+
+/// Kills the node, harms its files of one kind, and salvages it. The salvage must report `cause`.
+#[track_caller]
+fn harm_and_salvage(script: &Script, kind: &str, cause: &str, harm: fn(&SimDisk, &[PathBuf])) {
+    let node = NodeId(1);
+    script.stop_node(node, Stop::Kill);
+    let disk = script.disk(node, FIRST);
+    let files = script.needed_files(&disk).into_iter();
+    let paths: Vec<_> = files.filter(|it| it.0 == kind).map(|it| it.1).collect();
+    harm(&disk, &paths);
+    let mut shown = BTreeMap::new();
+    assert!(script.salvage(node, &mut shown));
+    let causes = shown.get(&script.key).map(|it| it.causes.join("; "));
+    assert!(
+        causes.as_ref().is_some_and(|it| it.contains(cause)),
+        "{causes:?}"
+    );
+    script.start_salvaged(node, shown);
 }
 
 #[test]
 fn salvage_finds_damage_in_a_compacted_segment_whose_successor_has_no_file_yet() {
-    salvage_a_node(476);
+    let script = start_alone(Cleanup::Compact);
+    let replica = script.replica(1);
+    while replica.log().segments().len() < 2 {
+        script.commit(script.record());
+    }
+    script.run_until("a compaction", || replica.log().gaps_below() > Offset::ZERO);
+    harm_and_salvage(&script, "absent segment", "0.log", |disk, segments| {
+        assert_eq!(segments.len(), 1);
+        disk.damage(&segments[0], 70, b"junk").unwrap();
+    });
 }
 
 #[test]
 fn salvage_restores_a_missing_first_segment_whose_records_are_still_in_the_commit_log() {
-    for seed in [113, 1934] {
-        salvage_a_node(seed);
+    let script = start_alone(Cleanup::Never);
+    let replica = script.replica(1);
+    // So few commit groups that no commit file is released.
+    while replica.log().segments().len() < 3 {
+        script.commit(Batch::plain(vec![(1, Some(1)); 100]));
     }
+    script.run_until("a checkpoint", || {
+        replica.log().last_checkpoint().segment_base > Offset::ZERO
+    });
+    let cause = "its first segment is missing";
+    harm_and_salvage(&script, "absent segment", cause, |disk, segments| {
+        block_on(disk.remove_file(&segments[0])).unwrap();
+    });
 }
 
 #[test]
 fn salvage_opens_a_log_whose_deleted_records_were_only_in_a_lost_commit_file() {
-    salvage_a_node(558);
+    let script = start_alone(Cleanup::Delete);
+    let start = script.commit(script.record());
+    script.commit(script.record());
+    (script.send_and_wait(Request::DeleteRecords(start))).unwrap();
+    let cause = "a startup needs deleted records";
+    harm_and_salvage(&script, "absent commit file", cause, |disk, files| {
+        (files.iter()).for_each(|it| block_on(disk.remove_file(it)).unwrap());
+    });
 }
 
 impl Script {

@@ -1,5 +1,7 @@
 //! Orders of events that are known to break replicated logs. The invariants are checked throughout.
 
+use kafka_protocol::error::ResponseError::RequestTimedOut;
+
 use super::invariants::latest_offset;
 use super::network::Kind;
 use super::plan::Cleanup::{Compact, Delete, Never};
@@ -7,12 +9,14 @@ use super::plan::Plan;
 use super::records::Batch;
 use super::requests::{Acks, Request};
 use super::script::{Script, assert_caught, plan};
-use super::world::{CLIENTS, World};
+use super::world::{CLIENTS, Stop, World};
 use ringmain_base::{NodeId, Offset};
 use ringmain_engine::partition::flaws::Flaw;
 use ringmain_engine::partition::replication::Need;
 use ringmain_engine::partition::state::Isolation;
 use ringmain_protocol::marker::TransactionResult::{Abort, Commit};
+
+const LACKS_RECORDS: &str = "an electable replica lacks committed records";
 
 #[test]
 fn a_restarted_follower_keeps_what_is_above_its_high_watermark() {
@@ -348,29 +352,149 @@ fn a_retry_after_a_failover_has_its_first_offset_and_its_abort_hides_it() {
 }
 
 #[test]
-#[ignore = "long"]
-fn the_invariants_catch_broken_rules_in_these_scenarios() {
-    let lacks_records = "an electable replica lacks committed records";
+fn a_record_is_not_committed_without_a_follower_that_may_be_elected() {
+    let script = Script::start(Plan {
+        replica_lag_ms_max: 2_000,
+        ..plan(2, 2, Never)
+    });
+    script.hold_responses(1, 2);
+    script.append();
+    script.wait_for(1, &[1]);
+    script.append();
+    assert_eq!(script.image().eligible_leaders(script.key), [NodeId(2)]);
+    assert_eq!(script.replica(1).high_watermark(), Offset(1));
+    script.finish();
+}
+
+#[test]
+fn the_high_watermark_waits_for_a_follower_that_was_proposed_for_the_isr() {
+    let script = Script::start(plan(3, 2, Never));
+    let isr_changes = (NodeId(1), NodeId(1), Kind::IsrChanges);
+    script.power_off(3);
+    script.wait_for(1, &[1, 2]);
+    script.hold(isr_changes);
+    script.start_node(NodeId(3));
+    script.run_until("it is proposed", || script.has_held_message(isr_changes));
+    script.hold_responses(1, 3);
+    script.append();
+    script.release(isr_changes);
+    script.wait_for(1, &[1, 2, 3]);
+    assert_eq!(script.replica(1).high_watermark(), Offset(1));
+    script.finish();
+}
+
+#[test]
+fn a_restarted_leader_does_not_resume_its_epoch() {
+    let script = Script::start(plan(3, 2, Never));
+    // The second startup finds the partition in its saved image, whatever the first has found.
+    for _ in 0..2 {
+        let leader = script.partition(script.key).leader;
+        script.stop_node(leader, Stop::Kill);
+        script.start_node(leader);
+        script.finish();
+    }
+}
+
+#[test]
+fn a_record_is_not_acknowledged_before_the_followers_have_it() {
+    let script = Script::start(plan(2, 2, Never));
+    script.hold_responses(1, 2);
+    let response = script.send_and_wait(Request::Produce(script.record(), Acks::All));
+    assert_eq!(response, Err(RequestTimedOut));
+    script.finish();
+}
+
+#[test]
+fn waiting_consumers_learn_of_deleted_records() {
+    let script = Script::start(plan(1, 1, Delete));
+    let end = script.commit(script.record());
+    assert_eq!(script.send_and_wait(Request::DeleteRecords(end)), Ok(end));
+    script.finish();
+}
+
+#[test]
+#[ignore = "gate"]
+fn the_invariants_catch_broken_rules_of_the_high_watermark() {
+    assert_caught(
+        Flaw::ProgressBeforeFlush,
+        LACKS_RECORDS,
+        the_high_watermark_moves_when_a_follower_with_a_hung_disk_leaves_the_isr,
+    );
+    assert_caught(
+        Flaw::CommitBelowMinIsr,
+        LACKS_RECORDS,
+        a_record_is_not_committed_without_a_follower_that_may_be_elected,
+    );
+    assert_caught(
+        Flaw::ProposedMembersIgnored,
+        LACKS_RECORDS,
+        the_high_watermark_waits_for_a_follower_that_was_proposed_for_the_isr,
+    );
+    assert_caught(
+        Flaw::AckBeforeCommit,
+        "an acknowledged record is not committed",
+        a_record_is_not_acknowledged_before_the_followers_have_it,
+    );
+}
+
+#[test]
+#[ignore = "gate"]
+fn the_invariants_catch_broken_rules_of_elections() {
+    assert_caught(
+        Flaw::RoleFromSavedImage,
+        "an epoch has two leaders",
+        a_restarted_leader_does_not_resume_its_epoch,
+    );
+    assert_caught(
+        Flaw::LatestBeforeEpochStart,
+        "the latest offset goes back",
+        the_latest_offset_does_not_go_back_after_a_failover,
+    );
     assert_caught(
         Flaw::NoDivergenceCheck,
-        lacks_records,
+        LACKS_RECORDS,
         a_diverging_fetch_moves_neither_high_watermark,
     );
     assert_caught(
         Flaw::JoinBelowEpochStart,
-        lacks_records,
+        LACKS_RECORDS,
         a_follower_does_not_join_the_isr_below_the_start_of_the_epoch,
     );
     assert_caught(
         Flaw::NoBrokerEpochCheck,
-        lacks_records,
+        LACKS_RECORDS,
         a_late_isr_change_does_not_admit_a_wiped_broker,
+    );
+}
+
+#[test]
+#[ignore = "gate"]
+fn the_invariants_catch_broken_promises_to_consumers() {
+    assert_caught(
+        Flaw::LogStartNotNotified,
+        "a wakeup is lost",
+        waiting_consumers_learn_of_deleted_records,
+    );
+    assert_caught(
+        Flaw::RoleNotNotified,
+        "a wakeup is lost",
+        the_third_replica_leads_when_two_brokers_expire_at_once,
+    );
+    assert_caught(
+        Flaw::AbortedNotListed,
+        "a transaction commits unasked: a consumer",
+        a_retry_after_a_failover_has_its_first_offset_and_its_abort_hides_it,
     );
     assert_caught(
         Flaw::NoMarkerSerial,
         "a transaction commits unasked",
         a_late_marker_does_not_end_the_next_transaction_and_a_retried_one_succeeds,
     );
+}
+
+#[test]
+#[ignore = "long"]
+fn the_invariants_catch_a_follower_that_has_missed_a_tombstone() {
     assert_caught(
         Flaw::NoResetBelowDropped,
         "replicas disagree on a key",

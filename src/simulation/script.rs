@@ -40,6 +40,9 @@ pub fn plan(replicas: i32, min_in_sync: usize, cleanup: Cleanup) -> Plan {
         seed: 1,
         node_count: 5,
         disk_count: 1,
+        shard_count: None,
+        direct_bytes: None,
+        checkpoint_interval_ms: None,
         topics: vec![Topic {
             name: "t".to_owned(),
             cleanup,
@@ -62,6 +65,7 @@ pub fn plan(replicas: i32, min_in_sync: usize, cleanup: Cleanup) -> Plan {
     }
 }
 
+/// The scenario must break the named invariant while the flaw is planted, whatever its random choices are.
 #[track_caller]
 pub fn assert_caught(flaw: Flaw, violation: &str, scenario: fn()) {
     let message = flaw
@@ -188,4 +192,19 @@ impl Script {
         self.heal();
         self.check_convergence();
     }
+}
+
+#[test]
+fn every_planted_flaw_has_a_scenario() {
+    let folder = std::fs::read_dir(env!("CARGO_MANIFEST_DIR")).unwrap();
+    let sources = folder.filter_map(|it| std::fs::read_to_string(it.unwrap().path()).ok());
+    let code: String = sources.collect::<String>().split_whitespace().collect();
+    let lines = include_str!("../engine/partition/flaws.rs").lines();
+    let names = lines.filter_map(|it| it.trim().strip_suffix(','));
+    let mut names: Vec<_> = names
+        .filter(|it| it.chars().all(char::is_alphanumeric))
+        .collect();
+    assert!(names.contains(&"AckBeforeCommit"));
+    names.retain(|it| !code.contains(&format!("Flaw::{it}")));
+    assert!(names.is_empty(), "no scenario catches {names:?}");
 }

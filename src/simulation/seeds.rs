@@ -3,20 +3,21 @@
 //! `RINGMAIN_CLUSTER_SEEDS=10000` runs that many seeds, from `RINGMAIN_CLUSTER_FIRST_SEED` on.
 //! `RINGMAIN_CLUSTER_SEED=17` runs a single seed, and `RINGMAIN_CLUSTER_TRACE=1` prints every event.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::process::Command;
 
 use super::clients::Load;
 use super::faults::Injector;
 use super::plan::Plan;
-use super::trace::{Counters, EVENT_PREFIX, KEEPS_LINES};
+use super::trace::{EVENT_PREFIX, KEEPS_LINES};
 use super::world::{CLIENTS, Cluster};
-use ringmain_base::seeds::{assert_seeds_catch, assert_seeds_reach, outcome_of, seed_range};
+use ringmain_base::seeds::{outcome_of, report_events, seed_range};
 use ringmain_base::testing::sized;
-use ringmain_engine::partition::flaws::Flaw;
 
 const FAULTS_MS: u64 = 10_000;
 
-/// Each must occur, or the runs prove less than they seem to.
+/// Each must occur in the range of `.ci/long`, or the runs prove less than they seem to.
 const EXPECTED_EVENTS: &[&str] = &[
     "acks=1",
     "acks=all",
@@ -128,16 +129,15 @@ fn run(plan: Plan) -> Cluster {
 
 #[test]
 fn cluster_seeds_keep_the_invariants() {
-    run_seeds("cluster_seeds", sized(2, 300), |seed| {
+    run_seeds("cluster_seeds", sized(2, 300), EXPECTED_EVENTS, |seed| {
         run(Plan::random(seed))
     });
 }
 
 #[test]
 #[ignore = "gate"]
-fn pinned_seeds_reach_every_event() {
-    let pinned = [24, 30, 98, 147, 391, 394, 419, 440, 441, 499, 3616];
-    run_pinned(&pinned, EXPECTED_EVENTS, |seed| run(Plan::random(seed)));
+fn more_seeds_keep_the_invariants() {
+    run_range("cluster_seeds", 2..10, |seed| run(Plan::random(seed)));
 }
 
 /// Runs a seed on a new thread, so that no earlier run has changed the keys of hash tables. Returns the message of a panic.
@@ -145,25 +145,25 @@ pub fn isolated<T: Send>(run: impl FnOnce() -> T + Send) -> Result<T, String> {
     std::thread::scope(|scope| scope.spawn(|| outcome_of(run)).join().unwrap())
 }
 
-pub fn run_pinned(pinned: &[u64], expected: &[&str], run: fn(u64) -> Cluster) {
-    assert_seeds_reach(pinned, expected, |seed| {
-        let counters = isolated(|| run(seed).trace.counters.take());
-        counters
-            .unwrap_or_else(|it| panic!("{it}"))
-            .into_keys()
-            .collect()
-    });
+/// Runs `count` seeds, or those that the environment names, and reports which of the `expected` events they reach.
+pub fn run_seeds(test: &str, count: u64, expected: &[&str], run: fn(u64) -> Cluster) {
+    let seeds = seed_range("RINGMAIN_CLUSTER", count);
+    report_events(expected, &run_range(test, seeds, run));
 }
 
-pub fn run_seeds(test: &str, count: u64, run: fn(u64) -> Cluster) {
-    let seeds = seed_range("RINGMAIN_CLUSTER", count);
+/// Returns how many seeds reached each event. `test` is the filter with which a seed can be repeated.
+pub fn run_range(
+    test: &str,
+    seeds: Range<u64>,
+    run: fn(u64) -> Cluster,
+) -> BTreeMap<&'static str, u64> {
     let (first, count) = (seeds.start, seeds.end - seeds.start);
-    let (mut totals, mut failed) = (Counters::new(), Vec::new());
+    let (mut totals, mut failed) = (BTreeMap::new(), Vec::new());
     for seed in seeds {
         match isolated(|| run(seed).trace.counters.take()) {
             Ok(counters) => counters
-                .into_iter()
-                .for_each(|(event, count)| *totals.entry(event).or_default() += count),
+                .into_keys()
+                .for_each(|event| *totals.entry(event).or_default() += 1),
             Err(message) => {
                 println!(
                     "seed {seed}: {message}\nrepeat: RINGMAIN_CLUSTER_SEED={seed} RINGMAIN_CLUSTER_TRACE=1 cargo test --lib {test} -- --include-ignored"
@@ -178,6 +178,7 @@ pub fn run_seeds(test: &str, count: u64, run: fn(u64) -> Cluster) {
         "{} of {count} seeds failed: {failed:?}",
         failed.len()
     );
+    totals
 }
 
 /// Also in a process that has run no other seed before, and that has other addresses and another real time.
@@ -197,8 +198,7 @@ fn the_same_seed_gives_the_same_trace() {
         lines.unwrap()
     };
     // Groups draw the most kinds of random values.
-    let seeds = (0..).filter(|it| Plan::random(*it).has_coordinators());
-    for seed in seeds.take(10) {
+    for seed in (0..20).filter(|it| Plan::random(*it).has_coordinators()) {
         let own = trace_of(seed);
         assert!(own.len() > 500, "seed {seed} has only {} events", own.len());
         let output = Command::new(std::env::current_exe().unwrap())
@@ -224,40 +224,4 @@ fn the_same_seed_gives_the_same_trace() {
         );
         assert_eq!(own.len(), other.len(), "seed {seed}");
     }
-}
-
-/// Flaws that need a rare order of events have scripted scenarios instead.
-#[test]
-#[ignore = "long"]
-fn random_runs_catch_broken_rules() {
-    let lacks_records = "an electable replica lacks committed records";
-    let rows = [
-        (0, (Flaw::ProgressBeforeFlush, lacks_records)),
-        (5, (Flaw::CommitBelowMinIsr, lacks_records)),
-        (67, (Flaw::ProposedMembersIgnored, lacks_records)),
-        (71, (Flaw::NoDivergenceCheck, "replicas disagree")),
-        (1, (Flaw::RoleFromSavedImage, "an epoch has two leaders")),
-        (
-            2,
-            (Flaw::LatestBeforeEpochStart, "the latest offset goes back"),
-        ),
-        (2, (Flaw::LogStartNotNotified, "a wakeup is lost")),
-        (0, (Flaw::RoleNotNotified, "a wakeup is lost")),
-        (
-            16,
-            (Flaw::FullDiskReportedAsNotStored, "reported as not stored"),
-        ),
-        (5, (Flaw::AbortedNotListed, "a transaction ")),
-        (
-            0,
-            (
-                Flaw::AckBeforeCommit,
-                "an acknowledged record is not committed",
-            ),
-        ),
-    ];
-    assert_seeds_catch(&rows, |seed, (flaw, violation)| {
-        isolated(|| flaw.during(|| drop(run(Plan::random(seed)))))
-            .is_err_and(|message| message.contains(violation))
-    });
 }

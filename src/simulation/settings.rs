@@ -115,7 +115,8 @@ impl World {
         let mut config = config.with_static(&entries);
         // Below the limit that the setting allows, so that its files are reused within a run.
         config.commit_log_bytes = 96 << 10;
-        config.checkpoint_interval_ms = self.pick(&[1_000, 3_000, 6_000]);
+        config.checkpoint_interval_ms =
+            (plan.checkpoint_interval_ms).unwrap_or_else(|| self.pick(&[1_000, 3_000, 6_000]));
         let cluster = &mut config.cluster;
         cluster.voters = plan.nodes().map(|node| (node, address(node))).collect();
         cluster.bootstrap_servers.clear();

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::clients::Load;
-use super::coordinator_scenarios::start;
+use super::coordinator_scenarios::{plan_with_coordinators, start};
 use super::faults::Injector;
 use super::members::TOPIC;
 use super::network::Kind;
@@ -11,7 +11,7 @@ use super::plan::Plan;
 use super::records::Batch;
 use super::requests::{Acks, Request};
 use super::script::assert_caught;
-use super::seeds::{run_pinned, run_seeds};
+use super::seeds::run_seeds;
 use super::share_members::{LOADED, Seen, ShareMember};
 use super::world::{CLIENTS, Cluster, Stop, partition_in};
 use ringmain_base::testing::sized;
@@ -23,8 +23,10 @@ const FAULTS_MS: u64 = 10_000;
 
 fn move_while_members_hold_records() {
     let node = NodeId(1);
-    let has_cores = |it: &Cluster| it.broker(node).unwrap().shards().len() > 1;
-    let cluster = (0..).map(start).find(has_cores).unwrap();
+    let cluster = Cluster::start(Plan {
+        shard_count: Some(2),
+        ..plan_with_coordinators()
+    });
     let seen = Load::start(&cluster).start_share_members();
     while cluster.trace.count_of("locks moved to another core") < 3 {
         let (broker, key) = (cluster.broker(node).unwrap(), cluster.key_of(TOPIC));
@@ -191,12 +193,6 @@ fn run(seed: u64) -> Cluster {
 #[test]
 #[ignore = "gate"]
 fn share_seeds_keep_the_invariants() {
-    run_seeds("share_seeds", sized(2, 10), run);
-}
-
-#[test]
-#[ignore = "long"]
-fn pinned_seeds_reach_every_event() {
     let expected = [LOADED, "compacted before its acceptance"];
-    run_pinned(&[10], &expected, run);
+    run_seeds("share_seeds", sized(2, 10), &expected, run);
 }

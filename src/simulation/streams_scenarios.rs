@@ -131,5 +131,5 @@ fn run(seed: u64) -> Cluster {
 #[test]
 #[ignore = "gate"]
 fn streams_seeds_keep_the_invariants() {
-    run_seeds("streams_seeds", sized(1, 10), run);
+    run_seeds("streams_seeds", sized(1, 10), &[], run);
 }

@@ -9,7 +9,7 @@ use super::faults::Injector;
 use super::plan::{Cleanup, Plan};
 use super::records::Batch;
 use super::script::{Script, assert_caught, plan};
-use super::seeds::{run_pinned, run_seeds};
+use super::seeds::run_seeds;
 use super::world::{Cluster, World};
 use ringmain_base::testing::sized;
 use ringmain_base::{LeaderEpoch, NodeId, ProducerId};
@@ -67,13 +67,7 @@ async fn disturb_store(world: Rc<World>) {
 #[test]
 #[ignore = "gate"]
 fn tiered_seeds_keep_the_invariants() {
-    run_seeds("tiered_seeds", sized(2, 80), run);
-}
-
-#[test]
-#[ignore = "long"]
-fn pinned_seeds_reach_every_event() {
-    run_pinned(&[1, 5], EXPECTED_EVENTS, run);
+    run_seeds("tiered_seeds", sized(2, 80), EXPECTED_EVENTS, run);
 }
 
 fn start(replicas: i32, allows_unclean_election: bool) -> Script {

@@ -22,6 +22,7 @@ use super::settings::prepare_process;
 use super::trace::Trace;
 use super::warnings::watch_warnings;
 use ringmain_base::NodeId;
+use ringmain_base::seeds::seed_range;
 use ringmain_cluster::reports::BrokerEpoch;
 use ringmain_cluster::store::sim::{Faults, SimFiles};
 use ringmain_cluster::{MetadataImage, PartitionImage};
@@ -93,7 +94,9 @@ impl Cluster {
     /// Forms a cluster of empty nodes and creates the plan's topics.
     pub fn start(plan: Plan) -> Self {
         prepare_process();
-        let mut random = SimRandom::new(plan.seed);
+        // A shift changes every random choice of a scenario, as a change to the simulated code may.
+        let shift = seed_range("RINGMAIN_SHIFT", 1).start;
+        let mut random = SimRandom::new(plan.seed ^ (shift << 32));
         let clock = Rc::new(Clock(Simulation::new(random.next_u64())));
         let machines = plan.nodes().map(|_| Machine {
             disks: RefCell::new(

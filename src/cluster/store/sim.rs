@@ -25,6 +25,8 @@ pub struct Faults {
     pub loses_data_syncs: bool,
     /// Flushing a directory succeeds without effect.
     pub loses_dir_syncs: bool,
+    /// A power cut keeps no unflushed change.
+    pub loses_all_unflushed: bool,
     /// Flushing a directory fails because the disk is full.
     pub fails_dir_syncs: bool,
     /// The operation whose write stores half of its bytes and then fails because the disk is full.
@@ -168,11 +170,16 @@ impl SimFiles {
             inodes,
             directories,
             random,
+            faults,
             ..
         } = &mut *state;
+        // Sometimes keeps all (0) or nothing (1), which independent random choices would hardly ever give.
+        let choose = |random: &mut SimRandom| match faults.loses_all_unflushed {
+            true => 1,
+            false => random.below(4),
+        };
         for inode in inodes {
-            // Sometimes keeps all or nothing, which independent random choices would hardly ever give.
-            let keep = random.below(4);
+            let keep = choose(random);
             for piece in inode.changes.drain(..).flat_map(|change| change.pieces()) {
                 if keep == 0 || (keep > 1 && random.below(2) == 1) {
                     piece.apply(&mut inode.durable);
@@ -181,7 +188,7 @@ impl SimFiles {
             inode.current = inode.durable.clone();
         }
         for directory in directories.values_mut() {
-            let keep = random.below(4);
+            let keep = choose(random);
             for change in directory.changes.drain(..) {
                 if keep == 0 || (keep > 1 && random.below(2) == 1) {
                     change.apply(&mut directory.durable);

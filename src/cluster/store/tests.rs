@@ -9,7 +9,6 @@ use super::sim::{Faults, SimFiles};
 use super::*;
 use crate::MetadataRecord;
 use crate::entries::MetadataEntry;
-use ringmain_base::seeds::assert_seeds_catch;
 use ringmain_base::testing::sized;
 use ringmain_base::{NodeId, ProducerId, TopicId};
 use ringmain_io::sim_disk::SimRandom;
@@ -172,25 +171,33 @@ fn acknowledged_records_survive_a_crash_at_any_operation() {
     crash_everywhere(0..sized(2, 8), &Faults::default()).unwrap();
 }
 
+/// The first process dies at once. A later one appends a batch, and then the power fails and keeps nothing unflushed.
+#[track_caller]
+fn assert_caught(flaw: Faults) {
+    let run = |faults| {
+        let faults = Faults {
+            loses_all_unflushed: true,
+            ..faults
+        };
+        crash_and_recover(0, 1, &faults)
+    };
+    run(Faults::default()).unwrap();
+    run(flaw).expect_err("the missing flush goes unnoticed");
+}
+
 #[test]
 fn without_the_flush_of_files_acknowledged_records_are_lost() {
-    let faults = Faults {
+    assert_caught(Faults {
         loses_data_syncs: true,
         ..Faults::default()
-    };
-    assert_seeds_catch(&[(0, "a missing flush")], |seed, _| {
-        crash_everywhere(seed..seed + 1, &faults).is_err()
     });
 }
 
 #[test]
 fn without_the_flush_of_directories_acknowledged_records_are_lost() {
-    let faults = Faults {
+    assert_caught(Faults {
         loses_dir_syncs: true,
         ..Faults::default()
-    };
-    assert_seeds_catch(&[(0, "a missing flush")], |seed, _| {
-        crash_everywhere(seed..seed + 1, &faults).is_err()
     });
 }
 

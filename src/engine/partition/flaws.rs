@@ -1,4 +1,5 @@
-//! Rules that tests break on purpose, to show that the simulation detects the violation.
+//! Rules that tests break on purpose, to show that the simulation detects the violation. Each one needs a
+//! scripted scenario in `simulation` that catches it.
 
 use std::cell::Cell;
 

@@ -38,6 +38,7 @@ pub(super) struct SimState {
     pub(super) free_bytes: u64,
     pub(super) flushes_lie: bool,
     pub(super) writes_lie: bool,
+    pub(super) loses_all_unflushed: bool,
     /// `None` unless flushes wait to be released.
     pub held_flushes: Option<Vec<flume::Sender<()>>>,
     /// By inode: the ranges that fetches have read.

@@ -5,6 +5,7 @@ mod compaction;
 mod crash;
 mod deletion;
 mod dir_moves;
+mod flaws;
 mod indexes;
 mod limits;
 mod missing;

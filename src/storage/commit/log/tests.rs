@@ -526,16 +526,33 @@ fn what_was_acknowledged_survives_a_crash_at_any_operation() {
     }
 }
 
+/// The power fails when the first entry is acknowledged, and keeps nothing unflushed.
+fn crash_after_one_group(prepare: fn(&SimDisk)) -> Result<(), String> {
+    let world = World::new(1, 1);
+    world.settle();
+    prepare(&world.disk);
+    world.disk.lose_all_unflushed();
+    // A later flush, such as that of a seal, would cover the entry too.
+    world.disk.hold_flushes();
+    world.members[0].append(1, 100);
+    world.settle();
+    drop(world.disk.take_held_flushes());
+    world.settle();
+    assert_eq!(world.members[0].acknowledged(), 1);
+    world.check_promises(&world.disk.crash(1))
+}
+
 #[test]
 fn a_disk_that_lies_about_flushes_is_caught() {
-    let caught = (0..20).filter(|seed| busy_world(*seed, SimDisk::lie_about_flushes).is_err());
-    assert!(caught.count() > 5);
+    assert_eq!(crash_after_one_group(|_| {}), Ok(()));
+    let lost = crash_after_one_group(SimDisk::lie_about_flushes);
+    assert_eq!(lost.unwrap_err(), "member 0 has 0 of 1");
 }
 
 #[test]
 fn a_flush_that_begins_before_its_write_is_complete_is_caught() {
-    let caught = (0..20).filter(|seed| busy_world(*seed, SimDisk::complete_writes_early).is_err());
-    assert!(caught.count() > 5);
+    let lost = crash_after_one_group(SimDisk::complete_writes_early);
+    assert_eq!(lost.unwrap_err(), "member 0 has 0 of 1");
 }
 
 // --- file reuse --------------------------------------------------------------------------------

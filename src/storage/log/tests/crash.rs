@@ -3,7 +3,6 @@
 
 use super::simulated::*;
 use super::*;
-use ringmain_base::seeds::assert_seeds_catch;
 use ringmain_base::testing::sized;
 use ringmain_io::sim_disk::{SimDisk, SimRandom};
 
@@ -14,6 +13,7 @@ struct Scenario {
     crash_at: Option<u64>,
     /// How many processes are killed, with the power staying on, before a power loss.
     kills: u64,
+    /// If set, a power loss also keeps nothing unflushed, so that chance cannot hide the lie.
     flushes_lie: bool,
     flush_messages: u64,
     /// The size of the commit log, if there is one.
@@ -81,6 +81,7 @@ fn run(scenario: Scenario) -> Result<u64, String> {
     for life_number in 0..3 {
         if scenario.flushes_lie {
             disk.lie_about_flushes();
+            disk.lose_all_unflushed();
         }
         let mut life = SimProcess::new(disk.clone(), seed + life_number);
         life.commit_log_bytes = scenario.commit_log_bytes;
@@ -193,20 +194,18 @@ fn kills_lose_nothing_acknowledged_under_a_relaxed_flush_rule() {
 }
 
 #[track_caller]
-fn assert_lying_flushes_are_caught(seed: u64, scenario: Scenario) {
-    assert_seeds_catch(&[(seed, "flushes that do nothing")], |seed, _| {
-        let lying = Scenario {
-            seed,
-            flushes_lie: true,
-            ..scenario
-        };
-        every_operation(lying).is_err()
-    });
+fn assert_lying_flushes_are_caught(scenario: Scenario) {
+    let lying = Scenario {
+        flushes_lie: true,
+        ..scenario
+    };
+    let error = run(lying).expect_err("the lie goes unnoticed");
+    assert!(error.contains("acknowledged was"), "{error}");
 }
 
 #[test]
 fn a_log_that_does_not_flush_is_caught() {
-    assert_lying_flushes_are_caught(0, STRICT);
+    assert_lying_flushes_are_caught(STRICT);
 }
 
 #[test]
@@ -236,7 +235,7 @@ fn kills_at_every_operation_lose_nothing_that_the_commit_log_has() {
 
 #[test]
 fn a_commit_log_that_does_not_flush_is_caught() {
-    assert_lying_flushes_are_caught(0, WITH_COMMIT_LOG);
+    assert_lying_flushes_are_caught(WITH_COMMIT_LOG);
 }
 
 #[test]

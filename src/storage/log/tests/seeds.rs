@@ -7,22 +7,13 @@ use futures_lite::future::{poll_once, yield_now};
 
 use super::node::{Held, Node, Promise};
 use super::*;
-use ringmain_base::seeds::{assert_seeds_catch, seed_range};
+use ringmain_base::seeds::seed_range;
 use ringmain_base::testing::sized;
 use ringmain_io::sim_disk::{SimDisk, SimRandom, UNREADABLE};
 use ringmain_io::sim_executor::SimExecutor;
 
 const PARTITIONS_MAX: u64 = 6;
 const CORES_MAX: u64 = 3;
-
-/// How the disk violates its guarantees, to test that the tests detect it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Lie {
-    #[default]
-    None,
-    Flushes,
-    Writes,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
@@ -170,7 +161,7 @@ fn append_some(held: &Held, count: u64) {
 }
 
 /// Runs several process lifetimes. The error describes the violation.
-fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
+fn run(seed: u64) -> Result<(), String> {
     let mut random = SimRandom::new(seed ^ 0x5eed);
     let partition_count = 1 + random.below(PARTITIONS_MAX) as usize;
     let life_count = 3 + random.below(4);
@@ -183,13 +174,7 @@ fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
         if random.percent(40) {
             core_count = 1 + random.below(CORES_MAX) as usize;
         }
-        match lie {
-            Lie::None => {}
-            Lie::Flushes => disk.lie_about_flushes(),
-            Lie::Writes => disk.complete_writes_early(),
-        }
-        // An injected bug must be caught even on the disk model that loses less data.
-        if flaw == Flaw::None && random.percent(50) {
+        if random.percent(50) {
             disk.flush_each_file_alone();
         }
         let is_last = life + 1 == life_count;
@@ -234,7 +219,7 @@ fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
                 &spawn,
                 core_count,
                 partition_count,
-                flaw,
+                Flaw::None,
                 |partition, promise| promises.borrow_mut()[partition] = Some(promise),
             )
             .await;
@@ -242,7 +227,7 @@ fn run(seed: u64, lie: Lie, flaw: Flaw) -> Result<(), String> {
                 Err(error) if is_injected(&error) => return Ok(()),
                 started => started?,
             };
-            if seed % 3 == 1 && flaw == Flaw::None && matches!(lie, Lie::None) {
+            if seed % 3 == 1 {
                 // Pages of two entries, and saves at most ticks.
                 (0..core_count).for_each(|core| node.storage(core).indexes.set_max(200));
             }
@@ -339,7 +324,7 @@ fn crash_seeds_lose_nothing_acknowledged() {
         if std::env::var_os("RINGMAIN_CRASH_TRACE").is_some() {
             println!("seed {seed} begins");
         }
-        let result = std::panic::catch_unwind(|| run(seed, Lie::None, Flaw::None));
+        let result = std::panic::catch_unwind(|| run(seed));
         let error = match result {
             Ok(Ok(())) => continue,
             Ok(Err(error)) => error,
@@ -356,53 +341,4 @@ fn crash_seeds_lose_nothing_acknowledged() {
         failed.len(),
         failed.first()
     );
-}
-
-#[track_caller]
-fn assert_caught(seed: u64, lie: Lie, flaw: Flaw) {
-    assert_seeds_catch(&[(seed, (lie, flaw))], |seed, (lie, flaw)| {
-        // Damage may also show as an assertion.
-        std::panic::catch_unwind(|| run(seed, lie, flaw)).map_or(true, |result| result.is_err())
-    });
-    run(seed, Lie::None, Flaw::None).unwrap();
-}
-
-#[test]
-fn flushes_that_lie_are_caught() {
-    assert_caught(0, Lie::Flushes, Flaw::None);
-}
-
-#[test]
-fn flushes_that_begin_before_their_writes_completed_are_caught() {
-    assert_caught(0, Lie::Writes, Flaw::None);
-}
-
-#[test]
-fn direct_appends_without_their_pending_bytes_are_caught() {
-    assert_caught(0, Lie::None, Flaw::DirectWithoutPending);
-}
-
-#[test]
-fn direct_appends_that_were_not_flushed_are_caught() {
-    assert_caught(0, Lie::None, Flaw::DirectWithoutFlush);
-}
-
-#[test]
-fn a_move_that_no_checkpoint_announced_is_caught() {
-    assert_caught(0, Lie::None, Flaw::UnannouncedCoreMove);
-}
-
-#[test]
-fn a_commit_file_that_is_used_again_too_early_is_caught() {
-    assert_caught(0, Lie::None, Flaw::ReleasedTooEarly);
-}
-
-#[test]
-fn a_write_back_that_was_not_flushed_is_caught() {
-    assert_caught(0, Lie::None, Flaw::WriteBackWithoutFlush);
-}
-
-#[test]
-fn wal_only_batches_that_are_not_spilled_are_caught() {
-    assert_caught(54, Lie::None, Flaw::WalOnlyNotSpilled);
 }

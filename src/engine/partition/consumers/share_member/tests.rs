@@ -6,7 +6,6 @@ use futures_lite::future::{block_on, poll_once};
 
 use super::*;
 use crate::partition::consumers::subscriptions::Subscriptions;
-use ringmain_base::seeds::assert_seeds_catch;
 use ringmain_base::testing::sized;
 use ringmain_io::sim_disk::SimRandom;
 
@@ -62,6 +61,19 @@ impl Member {
             && block_on(poll_once(self.watch.subscriber().changed())).is_none()
     }
 
+    /// The rest of the start of a fetch. Returns the member's next state.
+    fn authorize(&mut self, passed_on: &mut Vec<Slot>) -> State {
+        let caller = Caller {
+            principal: "User:a",
+            address: Ipv4Addr::LOCALHOST.into(),
+        };
+        self.watch
+            .check(self.refused as i64, caller, |it| it != self.refused);
+        passed_on.extend(self.watch.take_refused());
+        self.unread = self.watch.due(0);
+        State::Asking
+    }
+
     fn step(&mut self, owners: &mut [Owner], passed_on: &mut Vec<Slot>, random: &mut SimRandom) {
         if self.sleeps() {
             return;
@@ -71,21 +83,13 @@ impl Member {
                 if random.percent(20) {
                     self.refused = random.below(2 * PARTITIONS as u64) as Slot;
                 }
-                let caller = Caller {
-                    principal: "User:a",
-                    address: Ipv4Addr::LOCALHOST.into(),
-                };
                 self.watch.begin_fetch();
                 // Another core may interleave here.
                 if random.percent(10) {
                     owners[0].records += 1;
                     owners[0].wake_next();
                 }
-                self.watch
-                    .check(self.refused as i64, caller, |it| it != self.refused);
-                passed_on.extend(self.watch.take_refused());
-                self.unread = self.watch.due(0);
-                State::Asking
+                self.authorize(passed_on)
             }
             State::Waiting => {
                 self.unread = self.watch.due(random.below(PARTITIONS as u64) as Slot);
@@ -124,7 +128,7 @@ impl Member {
     }
 }
 
-fn loses_a_wakeup(seed: u64, passes_on: bool) -> bool {
+fn loses_a_wakeup(seed: u64) -> bool {
     let random = &mut SimRandom::new(seed);
     let (mut owners, mut passed_on) = (<[Owner; PARTITIONS]>::default(), Vec::new());
     let mut members: [_; MEMBERS] = std::array::from_fn(|_| Member::new());
@@ -147,21 +151,27 @@ fn loses_a_wakeup(seed: u64, passes_on: bool) -> bool {
                     *member = Member::new();
                 }
             }
-            10..20 if passes_on => passed_on.drain(..).for_each(|it| owners[it].wake_next()),
+            10..20 => passed_on.drain(..).for_each(|it| owners[it].wake_next()),
             _ => member.step(&mut owners, &mut passed_on, random),
         }
     }
-    // Finish the work in progress, without starting new fetches.
+    ends_with_a_lost_wakeup(&mut members, &mut owners, passed_on, random)
+}
+
+/// Finishes the work in progress, without starting new fetches.
+fn ends_with_a_lost_wakeup(
+    members: &mut [Member],
+    owners: &mut [Owner],
+    mut passed_on: Vec<Slot>,
+    random: &mut SimRandom,
+) -> bool {
     loop {
-        passed_on
-            .drain(..)
-            .filter(|_| passes_on)
-            .for_each(|it| owners[it].wake_next());
+        passed_on.drain(..).for_each(|it| owners[it].wake_next());
         match members
             .iter_mut()
             .find(|it| !matches!(it.state, State::Away) && !it.sleeps())
         {
-            Some(member) => member.step(&mut owners, &mut passed_on, random),
+            Some(member) => member.step(owners, &mut passed_on, random),
             None => break,
         }
     }
@@ -173,14 +183,32 @@ fn loses_a_wakeup(seed: u64, passes_on: bool) -> bool {
 #[test]
 fn no_member_sleeps_while_records_are_available() {
     assert_eq!(
-        (0..sized(1_000, 10_000)).find(|seed| loses_a_wakeup(*seed, true)),
+        (0..sized(1_000, 10_000)).find(|seed| loses_a_wakeup(*seed)),
         None
     );
 }
 
 #[test]
-fn the_seeds_notice_notifications_that_are_not_passed_on() {
-    assert_seeds_catch(&[(16, "a lost wakeup")], |seed, _| {
-        loses_a_wakeup(seed, false)
-    });
+fn a_notification_that_is_not_passed_on_is_noticed() {
+    for passes_on in [true, false] {
+        let random = &mut SimRandom::new(0);
+        let (mut owners, mut passed_on) = (<[Owner; PARTITIONS]>::default(), Vec::new());
+        let mut members = [Member::new(), Member::new()];
+        for member in &mut members {
+            member.watch.begin_fetch();
+            member.state = member.authorize(&mut passed_on);
+            while !member.sleeps() {
+                member.step(&mut owners, &mut passed_on, random);
+            }
+        }
+        owners[0].records = 1;
+        owners[0].wake_next();
+        // The fetch of the notified member times out before it reads.
+        let notified = members.iter_mut().find(|it| !it.sleeps()).unwrap();
+        let unused = notified.watch.end_fetch();
+        passed_on.extend(unused.into_iter().filter(|_| passes_on));
+        notified.state = State::Away;
+        let is_lost = ends_with_a_lost_wakeup(&mut members, &mut owners, passed_on, random);
+        assert_eq!(is_lost, !passes_on);
+    }
 }

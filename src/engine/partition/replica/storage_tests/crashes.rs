@@ -4,7 +4,7 @@ use futures_lite::future::zip;
 
 use super::*;
 use crate::partition::epochs::LeaderEpochs;
-use ringmain_base::seeds::{assert_seeds_catch, seed_range};
+use ringmain_base::seeds::seed_range;
 use ringmain_base::testing::sized;
 
 /// What the log should hold.
@@ -279,7 +279,7 @@ impl Workload {
     }
 }
 
-fn run(seed: u64, flaw: Option<Flaw>) -> Outcome {
+fn run(seed: u64) -> Outcome {
     let mut work = Workload {
         random: SimRandom::new(seed),
         epoch: 0,
@@ -293,7 +293,7 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Outcome {
         disk.crash_at(disk.operations() + 1 + work.random.below(700));
         let cores = 1 + work.below(3) as u16;
         match executor.run(async {
-            let node = Node::start(&disk, &executor, cores, flaw).await?;
+            let node = Node::start(&disk, &executor, cores, None).await?;
             // A rebuild of the leader epochs reads extents too, which reach no socket.
             disk.forget_fetches();
             work.run_node(node).await
@@ -313,18 +313,58 @@ fn run(seed: u64, flaw: Option<Flaw>) -> Outcome {
 #[test]
 fn a_truncation_is_crash_atomic_with_its_epochs_and_producers() {
     let failures: Vec<_> = seed_range("RINGMAIN_TRUNCATION", sized(4, 60))
-        .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, None).err()?)))
+        .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed).err()?)))
         .take(8)
         .collect();
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
+/// Appends three small batches and truncates two of them, twice. A checkpoint may precede each truncation.
+/// Then the power fails. The seed decides only the order of the tasks.
+fn truncate_and_crash(seed: u64, checkpoints: bool, flaw: Option<Flaw>) -> Outcome {
+    let (disk, executor) = (SimDisk::new(seed), SimExecutor::new(seed));
+    disk.lose_all_unflushed();
+    let mut model = Model::default();
+    let written: Option<Outcome> = executor.run(async {
+        let node = Node::start(&disk, &executor, 1, None).await?;
+        let (partition, source) = (&node.partition, CopySource::default());
+        for end in [1, 2] {
+            for base in model.end()..model.end() + 3 {
+                let batch = at(base, 0, records(base..base + 1, Some(10), Some(base)));
+                model.epochs.push(0);
+                model.batches.push(batch.clone());
+                (partition.append_copied(batch, &source, ANY_EPOCH, NOW)).await?;
+            }
+            partition.log.wait_durable(partition.log_end()).await?;
+            if checkpoints {
+                partition.log.renew_snapshot();
+                node.core().logs.write_checkpoint().await?;
+            }
+            partition.truncate_to(Offset(end), NOW).await?;
+            model = model.cut(end);
+        }
+        Ok(())
+    });
+    written.expect("the truncation stalled").unwrap();
+    let (disk, executor) = (disk.crash(seed), SimExecutor::new(seed));
+    let recovered = executor.run(async {
+        let node = Node::start(&disk, &executor, 1, flaw).await?;
+        model.check(&node.partition).await.map(drop)
+    });
+    recovered.expect("the recovery stalled")
+}
+
 #[test]
 fn trusting_pre_truncation_state_is_detected() {
-    let rows = [(0, Flaw::OldEntriesCount), (0, Flaw::OldCheckpointCounts)];
-    assert_seeds_catch(&rows, |seed, flaw| run(seed, Some(flaw)).is_err());
-    // Without the flaws, these seeds pass.
-    for (seed, _) in rows {
-        run(seed, None).unwrap();
+    let rows = [
+        (Flaw::OldEntriesCount, false),
+        (Flaw::OldCheckpointCounts, true),
+    ];
+    for (flaw, checkpoints) in rows {
+        for seed in 0..sized(3, 50) {
+            truncate_and_crash(seed, checkpoints, None).unwrap();
+            let flawed = truncate_and_crash(seed, checkpoints, Some(flaw));
+            assert!(flawed.is_err(), "{flaw:?} goes unnoticed with seed {seed}");
+        }
     }
 }
