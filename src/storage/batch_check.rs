@@ -152,7 +152,7 @@ impl BatchCheck {
 
     /// Takes at most [`needed_bytes`](Self::needed_bytes).
     fn take(&mut self, bytes: &[u8]) -> Result<(), BatchFault> {
-        let (batch, from) = (&mut self.current, self.current.seen_bytes);
+        let (from, batch) = (self.current.seen_bytes, &mut self.current);
         batch.seen_bytes += bytes.len();
         self.remaining_bytes -= bytes.len() as u64;
         match from < BATCH_HEADER_BYTES {

@@ -156,7 +156,7 @@ impl MetadataImage {
             .filter(|(node, _)| self.broker(*node).is_none())
     }
 
-    pub(crate) fn dedicated_controller(&self, node: NodeId) -> Option<&Registration> {
+    pub fn dedicated_controller(&self, node: NodeId) -> Option<&Registration> {
         self.registration(node)
             .filter(|_| self.broker(node).is_none())
     }
