@@ -362,23 +362,39 @@ fn a_large_fetch_serves_no_damaged_batch_even_after_it_was_served_intact() {
 }
 
 #[test]
-fn a_first_batch_with_a_lowered_base_offset_is_not_served() {
-    let config = "ringmain.scrub.bytes.per.second = 0";
-    let Some(mut broker) = start(config, &[]) else {
-        return;
-    };
-    let batch = Batch::of(&["a", "b", "c"]).build();
-    for _ in 0..2 {
-        calls::produce_ok(&mut broker.wire(), "t", 0, batch.clone());
+fn a_batch_with_a_lowered_base_offset_is_not_served_however_a_read_finds_it() {
+    // The batch's number in its segment, and whether a fetch has stopped before it.
+    for (nth, is_sequential) in [(1, false), (0, false), (1, true)] {
+        let config = "ringmain.scrub.bytes.per.second = 0";
+        let Some(mut broker) = start(config, &[("segment.bytes", "1048576")]) else {
+            return;
+        };
+        // Each segment has one batch of each size.
+        let batches = [100_000, 230_000].map(|len| {
+            let value = "x".repeat(len);
+            Batch::of(&[&value, &value, &value]).build()
+        });
+        for batch in batches.iter().cycle().take(5) {
+            calls::produce_ok(&mut broker.wire(), "t", 0, batch.clone());
+        }
+        broker.stop();
+        let path = broker.data_dir().join(format!("t-0/{:020}.log", 6));
+        let offset = 6 + 3 * nth as i64;
+        overwrite(&path, nth * batches[0].len(), &(offset - 1).to_be_bytes());
+        broker.start_again();
+        if is_sequential {
+            let request = calls::fetch_request("t", 0, 6).with_max_bytes(800_000);
+            let response = broker.wire().call(calls::FETCH_BY_NAME, &request);
+            let found = calls::batches(&response.responses[0].partitions[0]);
+            assert_eq!(found.len(), 1);
+        }
+        let found = fetch(&broker, offset);
+        assert_eq!(
+            found,
+            Err(code::KAFKA_STORAGE_ERROR),
+            "{nth} {is_sequential}"
+        );
     }
-    // Startup checks the batches after the last index entry.
-    for _ in 0..3 {
-        write(&broker, "later", 5_000);
-    }
-    broker.stop();
-    flip(&segment(&broker), batch.len() + 7, 1);
-    broker.start_again();
-    assert_eq!(fetch(&broker, 3), Err(code::KAFKA_STORAGE_ERROR));
 }
 
 /// The offset at which the saved pass over `t-0` continues; `i64::MAX` once it has found damage.

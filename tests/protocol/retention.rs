@@ -160,16 +160,23 @@ fn segments_of_many_partitions_do_not_roll_at_once() {
 #[test]
 #[ignore = "gate, release"]
 fn records_without_timestamps_age_from_the_last_write() {
-    check_untimed_records(false);
+    check_untimed_records(-1, false);
 }
 
 #[test]
 #[ignore = "gate"]
 fn an_old_timestamp_does_not_expire_the_records_without_one_beside_it() {
-    check_untimed_records(true);
+    check_untimed_records(-1, true);
 }
 
-fn check_untimed_records(is_mixed: bool) {
+#[test]
+#[ignore = "gate"]
+fn records_with_timestamps_in_seconds_age_from_the_last_write() {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    check_untimed_records(now.as_secs() as i64, true);
+}
+
+fn check_untimed_records(timestamp: i64, is_mixed: bool) {
     const RETENTION: Duration = Duration::from_secs(2);
     let mut broker = Settings::default().config(CONFIG).start();
     create_topic_with(
@@ -200,7 +207,7 @@ fn check_untimed_records(is_mixed: bool) {
             produce_ok(&mut wire, "untimed", 0, Batch::of(&["timed"]).build());
         }
         for _ in 0..15 {
-            let batch = Batch::of(&["a"]).timestamp(-1).build();
+            let batch = Batch::of(&["a"]).timestamp(timestamp).build();
             written.push((Instant::now(), produce_ok(&mut wire, "untimed", 0, batch)));
             std::thread::sleep(Duration::from_millis(200));
             check_age(&mut wire, &written);

@@ -150,9 +150,7 @@ where
             is_full |= log.is_out_of_space();
             let is_offline = log.is_broken() || replica.is_diverged();
             report.offline.extend(is_offline.then_some(key));
-            let is_damaged =
-                log.damaged_segments().is_some() || !replica.unsettled_gaps().is_empty();
-            report.damaged.extend(is_damaged.then_some(key));
+            report.damaged.extend(log.is_damaged().then_some(key));
         }
         if is_full || (self.is_disk_full() && storage.is_short_of_space()) {
             self.full_until.set(Some(now + FULL_DISK_HOLD));
@@ -179,7 +177,13 @@ where
     /// The number of replicas that are offline, damaged, or not yet back in the ISR after a rebuild.
     pub(crate) fn unrepaired_count(&self, report: &ReplicaReport) -> usize {
         let copies = self.copies.borrow();
-        let reported = report.offline.iter().chain(&report.damaged);
+        let needs_repair = |key: &&PartitionKey| match self.logs.get(**key) {
+            Some(Slot::Online(it)) => {
+                it.log().damaged_segments().is_some() || !it.unsettled_gaps().is_empty()
+            }
+            Some(Slot::Offline(_)) | None => true,
+        };
+        let reported = (report.offline.iter()).chain(report.damaged.iter().filter(needs_repair));
         copies.len() + reported.filter(|key| !copies.contains_key(key)).count()
     }
 
@@ -232,11 +236,12 @@ where
             let sorted_at = now();
             let is_recent = || now().0.abs_diff(sorted_at.0) < SCRUB_ORDER_MS;
             for (_, key) in turns.into_iter().take_while(|_| is_recent()) {
-                while let Some(Slot::Online(replica)) = self.logs.get(key)
+                if let Some(Slot::Online(replica)) = self.logs.get(key)
                     && let log = replica.log()
                     && log.scrub_turn().is_some()
-                    && log.scrub_segment(epoch_max(&replica), now, &pace).await
-                {}
+                {
+                    log.scrub_segment(epoch_max(&replica), now, &pace).await;
+                }
             }
         }
     }

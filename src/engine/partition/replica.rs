@@ -336,9 +336,12 @@ impl<D: Disk> Partition<D> {
         if from >= range.until {
             return Ok(self.read_past_gap(&range, isolation));
         }
+        // A read skips empty batches, and must not reach the next gap that way.
+        let next_gap = self.log.gaps().into_iter().find(|it| it.start > from);
+        let visible_end = next_gap.map_or(range.until, |it| it.start.min(range.until));
         let found = self
             .log
-            .read_records(from, bytes_max as u64, range.until, first, may_load)
+            .read_records(from, bytes_max as u64, visible_end, first, may_load)
             .await;
         // A former leader may have truncated meanwhile, and a move removes the aborted transactions from this replica.
         recheck()?;
@@ -346,7 +349,7 @@ impl<D: Disk> Partition<D> {
             return Err(PartitionError::NotLeader);
         }
         let found = found?;
-        let until = found.end.min(range.until);
+        let until = found.end.min(visible_end);
         let aborted = lists_aborted.then(|| {
             let producers = &self.replayed.borrow().producers;
             producers.transactions().aborted_within(from, until)
@@ -354,7 +357,7 @@ impl<D: Disk> Partition<D> {
         self.count_cost(found.len);
         Ok(PartitionRead {
             bytes: found.len,
-            has_more: found.has_more,
+            has_more: found.has_more || visible_end < range.until,
             extents: found.extents,
             check: found.check,
             info,
@@ -410,9 +413,7 @@ impl<D: Disk> Partition<D> {
             Plan::FindTimestamp { timestamp, below } => {
                 let found = self.log.search_time(timestamp, below).await;
                 if let Ok(found) = &found {
-                    // The correct record may be in a gap just before this offset.
-                    let next = found.as_ref().map_or(below, |it| it.offset);
-                    self.skip_gap(next.plus(-1))?;
+                    self.check_gaps_before(found.as_ref().map_or(below, |it| it.offset))?;
                 }
                 (found, below)
             }

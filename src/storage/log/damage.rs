@@ -20,7 +20,7 @@ use super::segment::Segment;
 use super::{Log, LogInner};
 use crate::backlog::segment::OpenFile;
 use crate::batch_check::{BatchCheck, OffsetSequence};
-use crate::{BatchView, DerivedState, ReadError};
+use crate::{BatchFault, BatchView, DerivedState, ReadError};
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_io::disk::{Disk, DiskFile};
 use ringmain_protocol::batch::assign;
@@ -135,18 +135,28 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
     ) -> Result<(Bytes, Offset), ReadError> {
         let len = bytes.len();
         let (mut at, mut offsets) = (0, self.offsets_below(end));
+        // Where the previous batch begins, and the offset before it, if a gap may explain its base offset.
+        let mut unconfirmed = None;
         while at < len {
+            let before = (at, offsets.next);
             let checked = BatchView::whole(&bytes[at..])
                 .and_then(|batch| offsets.advance(&batch).map(|()| batch));
-            let batch = match (checked, offsets.next) {
-                (Ok(batch), _) => batch,
-                (Err(fault), None) => return Err(self.corrupt(segment, position, fault)),
-                (Err(_), Some(next)) => {
+            let batch = match checked {
+                Ok(batch) => batch,
+                Err(fault) => {
+                    let is_overlap = matches!(fault, BatchFault::BaseOffset { expected, found } if found < expected);
+                    let (at, Some(next)) = unconfirmed.filter(|_| is_overlap).unwrap_or(before)
+                    else {
+                        return Err(self.corrupt(segment, position, fault));
+                    };
                     self.suspect(segment.base);
                     bytes.truncate(at);
                     return Ok((bytes.into(), next));
                 }
             };
+            let may_follow_gap = before.1 != Some(batch.base_offset());
+            unconfirmed =
+                (may_follow_gap && batch.base_offset() < offsets.gaps_below).then_some(before);
             let (base, batch_len) = (batch.base_offset(), batch.len());
             if let Some(epoch) = self.corrected_epoch(&batch) {
                 assign(&mut bytes[at..], base, epoch);

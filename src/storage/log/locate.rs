@@ -181,11 +181,7 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
             found = self.batch_at(batch.end).await?;
             // The CRC does not cover the base offset, and no later check knows the batch before the first.
             if let Some(next) = found.filter(|it| it.base_offset <= batch.last_offset) {
-                let fault = BatchFault::BaseOffset {
-                    expected: batch.last_offset.next(),
-                    found: next.base_offset,
-                };
-                return Err(self.log.corrupt(self.segment, next.start, fault).into());
+                return Err(self.overlap(batch.last_offset.next(), next).into());
             }
         }
         Ok(found)
@@ -217,6 +213,17 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
                 }
                 _ => break,
             }
+        }
+        // Among compaction's gaps, only the next batch shows that the last one's base offset was raised.
+        let may_be_raised =
+            end.offset <= self.log.possible_gaps_below() && self.segment.damage.borrow().is_empty();
+        if may_be_raised {
+            end.next = self.batch_behind(end).await?;
+        }
+        if let Some(next) = end.next.take_if(|it| it.base_offset < end.offset)
+            && may_be_raised
+        {
+            return Err(self.overlap(end.offset, next).into());
         }
         self.segment.bookmarks.add(end);
         Ok(end)
@@ -271,6 +278,13 @@ impl<'a, D: Disk, S: DerivedState> Locator<'a, D, S> {
             offset: next.map_or(self.written_end, |next| next.base_offset),
             next,
         }))
+    }
+
+    /// The error for a batch that begins before the end of the previous one.
+    fn overlap(&self, expected: Offset, batch: Located) -> ReadError {
+        let found = batch.base_offset;
+        let fault = BatchFault::BaseOffset { expected, found };
+        self.log.corrupt(self.segment, batch.start, fault)
     }
 
     async fn search(&self, target: Target) -> Result<Search, IndexError> {

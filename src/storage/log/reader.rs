@@ -552,7 +552,7 @@ impl<D: Disk, S: DerivedState> LogInner<D, S> {
         };
         let start = first.start;
         // The CRC covers neither the base offset nor the length.
-        if first.base_offset > due.max(self.possible_gaps_below())
+        if !(segment.base..=due.max(self.possible_gaps_below())).contains(&first.base_offset)
             || first.last_offset >= limit_offset
             || first.end > limit.min(position_max)
         {

@@ -4,8 +4,8 @@
 //!   log start        resumed here              log end at the start of the pass
 //!       | second part      | first part            |
 //! ```
-//! A pass that was interrupted continues where it stopped, and then verifies the part before. Logs take turns by the
-//! time at which their end was last reached. So all records are verified, however often the node restarts.
+//! A pass that was interrupted continues where it stopped, and then verifies the part before. Logs take turns of one
+//! segment each, and the one that has waited longest goes first. So all records are verified, however often the node restarts.
 
 use std::ops::Range;
 
@@ -25,8 +25,8 @@ pub const SCRUB_POSITIONS: &str = "scrub-positions";
 /// What a restart keeps. A later position is greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ScrubPosition {
-    /// When a pass last reached the log's end; [`TimestampMs::NONE`] if none has.
-    pub finished_at: TimestampMs,
+    /// When a scan last reached the end of a segment; [`TimestampMs::NONE`] if none has.
+    pub turn_ended_at: TimestampMs,
     /// Where the current pass continues; zero between passes.
     pub next: Offset,
     /// The first segment in which damage is known; [`Offset::UNKNOWN`] if there is none.
@@ -39,14 +39,14 @@ impl SavedValue for ScrubPosition {
     const BYTES: usize = 24;
 
     fn put(&self, body: &mut Vec<u8>) {
-        for field in [self.finished_at.0, self.next.0, self.damaged.0] {
+        for field in [self.turn_ended_at.0, self.next.0, self.damaged.0] {
             body.put_i64(field);
         }
     }
 
     fn get(mut bytes: &[u8]) -> Self {
         Self {
-            finished_at: TimestampMs(bytes.get_i64()),
+            turn_ended_at: TimestampMs(bytes.get_i64()),
             next: Offset(bytes.get_i64()),
             damaged: Offset(bytes.get_i64()),
         }
@@ -55,7 +55,7 @@ impl SavedValue for ScrubPosition {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Scrub {
-    finished_at: Option<TimestampMs>,
+    turn_ended_at: Option<TimestampMs>,
     /// What the current part of the pass has yet to verify.
     pub unscrubbed: Range<Offset>,
     /// The end of the second part; zero if there is none.
@@ -68,9 +68,9 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let damaged = self.damaged_segments().map(|it| it.start);
         let scrub = &self.inner.state.borrow().integrity.scrub;
         let next = scrub.unscrubbed.start;
-        (scrub.finished_at.is_some() || next > Offset::ZERO || damaged.is_some()).then(|| {
+        (scrub.turn_ended_at.is_some() || next > Offset::ZERO || damaged.is_some()).then(|| {
             ScrubPosition {
-                finished_at: scrub.finished_at.unwrap_or(TimestampMs::NONE),
+                turn_ended_at: scrub.turn_ended_at.unwrap_or(TimestampMs::NONE),
                 next,
                 damaged: damaged.unwrap_or(Offset::UNKNOWN),
             }
@@ -81,7 +81,7 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
     pub fn restore_scrub(&self, saved: ScrubPosition, now: TimestampMs) {
         self.inner.state.borrow_mut().integrity.scrub = Scrub {
             // A clock that was ahead must not put the log last for long.
-            finished_at: Some(saved.finished_at.min(now)),
+            turn_ended_at: Some(saved.turn_ended_at.min(now)),
             unscrubbed: saved.next..saved.next,
             resumed_at: Offset::ZERO,
         };
@@ -107,16 +107,16 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         let state = self.inner.state.borrow();
         let scrub = &state.integrity.scrub;
         (!scrub.unscrubbed.is_empty() && !state.is_closed())
-            .then(|| scrub.finished_at.unwrap_or(TimestampMs::NONE))
+            .then(|| scrub.turn_ended_at.unwrap_or(TimestampMs::NONE))
     }
 
-    /// Verifies the rest of the next segment, like [`Log::verify_segment`]. Returns false if that ends the log's turn.
+    /// Verifies the rest of the next segment, like [`Log::verify_segment`].
     pub async fn scrub_segment(
         &self,
         epoch_max: Option<LeaderEpoch>,
         now: impl Fn() -> TimestampMs,
         pace: &impl AsyncFn(u64),
-    ) -> bool {
+    ) {
         let inner = &self.inner;
         let note_change = || (inner.core.changed).keep(Reader::Scrub, [inner.identity.key()]);
         let from = inner.state.borrow().integrity.scrub.unscrubbed.start;
@@ -130,16 +130,14 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         note_change();
         let mut state = inner.state.borrow_mut();
         if state.is_closed() {
-            return false;
+            return;
         }
         let scrub = &mut state.integrity.scrub;
-        if let Some(next) = next.filter(|it| *it < scrub.unscrubbed.end) {
-            scrub.unscrubbed.start = next;
-            return true;
+        scrub.turn_ended_at = Some(now());
+        match next.filter(|it| *it < scrub.unscrubbed.end) {
+            Some(next) => scrub.unscrubbed.start = next,
+            None => scrub.unscrubbed = Offset::ZERO..std::mem::take(&mut scrub.resumed_at),
         }
-        scrub.finished_at = Some(now());
-        scrub.unscrubbed = Offset::ZERO..std::mem::take(&mut scrub.resumed_at);
-        false
     }
 }
 
@@ -163,7 +161,7 @@ mod tests {
             partition: 2,
         };
         let position = ScrubPosition {
-            finished_at: TimestampMs(1_800_000_000_000),
+            turn_ended_at: TimestampMs(1_800_000_000_000),
             next: Offset(500),
             damaged: Offset::UNKNOWN,
         };

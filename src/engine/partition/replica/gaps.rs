@@ -181,6 +181,18 @@ impl<D: Disk> Partition<D> {
         }
     }
 
+    /// Fails if a search by time that ends at `offset` may have missed its record in a gap that consumers wait at. In a
+    /// compacted log, any number of offsets without records can lie between the two.
+    pub(super) fn check_gaps_before(&self, offset: Offset) -> Result<(), PartitionError> {
+        let is_compacted = self.config.borrow().cleanup_policy.compact;
+        for gap in self.log.gaps() {
+            if gap.start < offset && (offset <= gap.end || is_compacted) {
+                self.skip_gap(gap.start)?;
+            }
+        }
+        Ok(())
+    }
+
     /// The end of the gap at `offset`; `None` outside of gaps.
     ///
     /// # Errors

@@ -271,7 +271,8 @@ impl<C: Core> Mover<C> {
             _ => Stop::Superseded,
         })?;
         if partition.log().is_damaged() || partition.log().is_broken() {
-            return Err(Stop::Failed("it is damaged".to_owned()));
+            let reason = "it is damaged or lacks a segment; see `ringmain log verify --help`";
+            return Err(Stop::Failed(reason.to_owned()));
         }
         match partitions.lost().contains(&key) {
             true => Err(Stop::Superseded),
