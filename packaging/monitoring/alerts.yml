@@ -179,6 +179,14 @@ groups:
         annotations:
           summary: "Share group {{ $labels.group }} has given up records at its delivery limit"
           description: "Check why its members release records or let locks expire, and its dead-letter topic if it has one."
+      - alert: RingmainDeadLettersWaiting
+        expr: sum by (job, group) (rate(ringmain_share_group_dead_letter_retries_total[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Share group {{ $labels.group }} cannot write its dead letters"
+          description: "Its deliveries stop until it can. The log of the partition's leader names the cause and the remedy."
       - alert: RingmainUploadLag
         expr: ringmain_tier_upload_lag_seconds > 900
         labels:

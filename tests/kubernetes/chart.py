@@ -187,6 +187,19 @@ def check_schema_registry() -> None:
         assert ("sends the password itself" in notes) == warns, values
 
 
+def check_allowed_hosts() -> None:
+    suffixes = ("", f".{NAMESPACE}.svc", f".{NAMESPACE}.svc.cluster.local")
+    services = {name + suffix for name in (NAME, f"{NAME}-nodes") for suffix in suffixes}
+    for values, file, expected in (
+        ({}, "broker.properties", services),
+        (EVERYTHING, "broker.properties", services | {f"{NAME}.{NAMESPACE}"}),
+        (EVERYTHING, "controller.properties", services),
+    ):
+        lines = render(values)["ConfigMap", NAME]["data"][file].splitlines()
+        hosts = dict(it.split("=", 1) for it in lines)["ringmain.console.allowed.hosts"]
+        assert set(hosts.split(",")) == expected, hosts
+
+
 def check_secured_admin() -> None:
     common = {
         "admin": {"secured": True},
@@ -250,4 +263,5 @@ def check() -> None:
     check_upgrades()
     check_rack_warning()
     check_schema_registry()
+    check_allowed_hosts()
     check_secured_admin()

@@ -335,6 +335,15 @@ def controllers(home: Path, binary: Path) -> None:
         swap_addresses(cluster)
 
 
+def sasl_without_tls(home: Path, binary: Path) -> None:
+    values = {"sasl": SECURED["sasl"], "brokers": {"replicas": 1}}
+    with release(home, binary, values, secrets(home)) as cluster:
+        step("a command in the pod may send a credential")
+        pod = cluster.pods[BROKERS[0]]
+        pod.execute("ringmain", "user", "create", "alice", "--password-stdin", stdin="secret")
+        assert "alice" in pod.execute("ringmain", "user", "list")
+
+
 def single(home: Path, binary: Path) -> None:
     values = {"tls": {"secretName": "tls", "clientAuth": "required"}}
     anonymous = {"security.protocol": "SSL", "ssl.ca.location": str(home / "ca.crt")}
@@ -486,4 +495,4 @@ def restricted(home: Path, binary: Path) -> None:
         wait_in_sync(cluster)
 
 
-ALL = {it.__name__: it for it in (plain, secured, controllers, single, rollout, restricted)}
+ALL = {it.__name__: it for it in (plain, secured, sasl_without_tls, controllers, single, rollout, restricted)}

@@ -109,6 +109,22 @@ tests:
               summary: Share group failing has given up records at its delivery limit
               description: Check why its members release records or let locks expire, and its dead-letter topic if it has one.
 
+  - name: dead letters that keep waiting alert, and retries during a failover do not
+    interval: 1m
+    input_series:
+      - series: ringmain_share_group_dead_letter_retries_total{job="ringmain", instance="a", group="waiting"}
+        values: 0+120x10
+      - series: ringmain_share_group_dead_letter_retries_total{job="ringmain", instance="a", group="failover"}
+        values: 0+0x8 6 6
+    alert_rule_test:
+      - alertname: RingmainDeadLettersWaiting
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: ringmain, group: waiting }
+            exp_annotations:
+              summary: Share group waiting cannot write its dead letters
+              description: Its deliveries stop until it can. The log of the partition's leader names the cause and the remedy.
+
   - name: a core without idle time alerts
     interval: 1m
     input_series:

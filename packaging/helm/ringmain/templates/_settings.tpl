@@ -95,12 +95,17 @@ authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
 {{- fail (printf "the chart manages %s; remove it from config" .) -}}
 {{- end -}}
 {{- end -}}
-{{- if hasKey $fixed "ringmain.schema.registry.listen" -}}
 {{- $name := include "ringmain.name" .root -}}
-{{- $service := printf "%s.%s" $name .root.Release.Namespace -}}
-{{- $hosts := list (get $settings "ringmain.console.allowed.hosts") $name $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service .root.Values.clusterDomain) -}}
-{{- $_ := set $settings "ringmain.console.allowed.hosts" (compact $hosts | join ",") -}}
+{{- $hosts := list (get $settings "ringmain.console.allowed.hosts") -}}
+{{- range list $name (printf "%s-nodes" $name) -}}
+{{- $service := printf "%s.%s.svc" . $.root.Release.Namespace -}}
+{{- $hosts = concat $hosts (list . $service (printf "%s.%s" $service $.root.Values.clusterDomain)) -}}
 {{- end -}}
+{{- /* With a namespace such as `dev`, this is also a public domain name, so only the registry gets it. */ -}}
+{{- if hasKey $fixed "ringmain.schema.registry.listen" -}}
+{{- $hosts = append $hosts (printf "%s.%s" $name .root.Release.Namespace) -}}
+{{- end -}}
+{{- $_ := set $settings "ringmain.console.allowed.hosts" (compact $hosts | join ",") -}}
 {{- range $key, $value := merge $settings $fixed -}}
 {{ $key }}={{ $value | replace "\\" "\\\\" | replace "\n" "\\n" | replace "\r" "\\r" }}
 {{ end -}}
