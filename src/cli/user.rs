@@ -55,8 +55,8 @@ Examples:
   ringmain user update app --password-file app.txt --iterations 8192
 
 The password changes for all of the user's mechanisms. Open connections stay logged in until they
-have to re-authenticate. To change your own password without a terminal, give --yes.")]
-    Update(UpdateArgs),
+have to re-authenticate.")]
+    Update(SetArgs),
     Delete(DeleteArgs),
 }
 
@@ -86,15 +86,6 @@ struct SetArgs {
     common: CommonArgs,
 }
 
-#[derive(Debug, Args)]
-struct UpdateArgs {
-    #[command(flatten)]
-    set: SetArgs,
-    /// Do not ask for confirmation, even for your own user
-    #[arg(long, short = 'y')]
-    yes: bool,
-}
-
 /// Delete a user, or one of its mechanisms.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -102,7 +93,8 @@ Examples:
   ringmain user delete alice
   ringmain user delete app --mechanism SCRAM-SHA-256 --yes
 
-The user's ACLs and quotas stay. Open connections stay logged in until they have to re-authenticate.
+Deleting a user's last password closes its connections and revokes its delegation tokens. Its ACLs and
+quotas stay.
 Without a terminal, a deletion that can lock you out needs --yes.")]
 struct DeleteArgs {
     /// The user's name, without `User:`
@@ -195,20 +187,11 @@ fn create(args: &SetArgs) -> Result<(), Failure> {
     report(&args.common, "created", name, &credentials)
 }
 
-fn update(UpdateArgs { set: args, yes }: &UpdateArgs) -> Result<(), Failure> {
+fn update(args: &SetArgs) -> Result<(), Failure> {
     let name = &args.name;
     let mut cluster = args.common.connect.connect()?;
     let stored = require(&mut cluster, name)?;
-    let lockouts = match yes {
-        true => Vec::new(),
-        false => cluster.administrator()?.changing_password(name),
-    };
-    args.common.connect.target(&mut cluster).confirm_lockouts(
-        lockouts.is_empty(),
-        &lockouts,
-        || format!("Change the password of user `{name}`?"),
-        "nothing was changed",
-    )?;
+    args.common.connect.target(&mut cluster).announce();
     let credentials = set_password(&mut cluster, args, &stored)?;
     report(&args.common, "updated", name, &credentials)
 }

@@ -14,6 +14,7 @@ use super::{Failure, Target};
 use ringmain_client::ConnectOptions;
 use ringmain_client::connector::Connector;
 use ringmain_config::endpoint::is_loopback;
+use ringmain_security::NON_BROWSER_HEADER;
 use ringmain_security::admin_token::{self, AdminToken};
 use ringmain_security::tls::Https;
 
@@ -266,6 +267,7 @@ impl AdminClient {
         mut request: RequestBuilder<B>,
         authorization: Option<String>,
     ) -> RequestBuilder<B> {
+        request = request.header(NON_BROWSER_HEADER, "ringmain");
         if let Some(token) = &self.token {
             request = request.header(admin_token::HEADER, token.text());
         }

@@ -23,6 +23,10 @@ pub mod tls;
 /// The principal of a connection that has not authenticated.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
+/// The HTTP header with which a client shows that it is no web page. Browsers do not let a script set a header whose
+/// name begins with `Sec-`.
+pub const NON_BROWSER_HEADER: &str = "sec-ringmain-client";
+
 /// The principal with which a node's schema registry reads and creates its topic. No client can get it, because every
 /// log-in and certificate yields a principal of the type `User`.
 pub const REGISTRY_PRINCIPAL: &str = "Ringmain:schema-registry";

@@ -327,7 +327,10 @@ impl Store for Bucket {
 
     async fn put(&self, key: String, bytes: Bytes) -> Result<(), StoreError> {
         let client = self.client();
-        let task = async move { client.put(&key, vec![bytes]).await };
+        let task = async move {
+            client.require_readable(&key, &bytes)?;
+            client.put(&key, vec![bytes]).await
+        };
         self.spawn(task).wait().await
     }
 
@@ -335,12 +338,7 @@ impl Store for Bucket {
         let client = self.client();
         let task = async move {
             let path = client.path(&key)?;
-            // If the upload succeeded, retention would delete the only records that this node can read.
-            if let Err(error) = client.object_limit().check(bytes.len() as u64) {
-                let error = unavailable(format!("cannot write {key}: {error}"));
-                client.report(Operation::Put, Some(&error));
-                return Err(error);
-            }
+            client.require_readable(&key, &bytes)?;
             let request = || client.objects.put(&path, bytes.clone().into());
             client.write_with_retries(request).await?;
             client.metrics.count_uploaded(bytes.len());
@@ -525,6 +523,15 @@ impl Client {
             source: error.into(),
         })?;
         found.bytes().await
+    }
+
+    /// Refuses to write an object that is read whole and exceeds the limit. If the write succeeded, retention would
+    /// delete the only copy of the records that this node can read.
+    fn require_readable(&self, key: &str, bytes: &[u8]) -> Result<(), StoreError> {
+        let checked = self.object_limit().check(bytes.len() as u64);
+        checked
+            .map_err(|error| unavailable(format!("cannot write {key}: {error}")))
+            .inspect_err(|error| self.report(Operation::Put, Some(error)))
     }
 
     fn object_limit(&self) -> ResponseLimit {

@@ -14,11 +14,6 @@ fn a_change_that_locks_the_caller_out_needs_consent() {
     let secured = Secured::start("");
     let as_admin = |line| secured.run(&secured.admin, line, "new-secret");
     assert_fails(as_admin("user delete admin"), 2, "the only SCRAM user");
-    assert_fails(
-        as_admin("user update admin --password-stdin"),
-        2,
-        "give --yes",
-    );
     let line = format!("user delete admin --command-config {}", secured.admin);
     let asked = finish(terminal_command(&secured.broker.bootstrap(), &line), b"n\n");
     for expected in ["Warning: this is your own user", "nothing was deleted"] {
@@ -49,7 +44,7 @@ fn a_change_that_locks_the_caller_out_needs_consent() {
         "user update app --password-stdin",
         "user delete app",
         "user delete ops --mechanism SCRAM-SHA-512",
-        "user update ops --password-stdin --yes",
+        "user update ops --password-stdin",
         &format!(
             "kafka-script kafka-acls.sh --bootstrap-server {} --add --deny-principal User:ops --cluster",
             secured.broker.bootstrap()

@@ -282,6 +282,18 @@ fn only_a_request_for_one_of_the_nodes_names_gets_the_names_of_topics() {
     for refused in [rebound.get("/v1/events"), permit] {
         assert_eq!(refused.error(403)["code"], "bad_host");
     }
+    let program = rebound.with("sec-ringmain-client", "test");
+    assert!(program.get("/metrics").text.contains("payroll"));
+    // The resolver takes `127.1` for the loopback address, and the node takes it for a foreign name.
+    let alias = broker.ready().admin.replace("127.0.0.1", "127.1");
+    http.with("host", &alias).get("/v1/status").error(403);
+    let output = std::process::Command::new(crate::support::broker_binary())
+        .args(["cluster", "status", "--can-stop", "1", "--admin", &alias])
+        .args(["--bootstrap", &broker.ready().kafka, "--json"])
+        .output()
+        .unwrap();
+    let verdict: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    assert!(verdict["can_stop"].is_boolean(), "{output:?}");
 }
 
 #[test]
@@ -330,7 +342,7 @@ fn the_console_passes_no_secret_to_another_host_without_tls() {
         "{refused}"
     );
     set(1, secret).ok();
-    set(2, "log.retention.ms").ok();
+    set(2, "log.cleaner.backoff.ms").ok();
 }
 
 #[test]

@@ -6,6 +6,7 @@ use axum::http::{HeaderMap, Method, StatusCode};
 
 use super::ApiError;
 use ringmain_config::{BrokerConfig, Endpoint};
+use ringmain_security::NON_BROWSER_HEADER;
 use ringmain_security::audit::shorten;
 use ringmain_status::AdminState;
 
@@ -37,9 +38,10 @@ pub(super) fn own_hosts(state: &AdminState) -> Vec<String> {
     known_hosts(config, &own)
 }
 
-/// Fails if a page could have sent the request after DNS rebinding. A request without `Host` is not a browser's.
+/// Fails if a page could have sent the request after DNS rebinding. A page can neither omit `Host` nor send
+/// [`NON_BROWSER_HEADER`].
 pub(super) fn check_own_host(state: &AdminState, headers: &HeaderMap) -> Result<(), ApiError> {
-    if headers.contains_key("host") {
+    if headers.contains_key("host") && !headers.contains_key(NON_BROWSER_HEADER) {
         check_host(&own_hosts(state), "node", headers).map_err(bad_host)?;
     }
     Ok(())

@@ -10,7 +10,6 @@ use super::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lockout {
     OwnUser,
-    OwnPassword,
     LastAdministrator,
     OwnPermission,
     /// The caller's principal is unknown, and some principal loses the permission.
@@ -23,7 +22,6 @@ impl Lockout {
             Self::OwnUser => {
                 "this is your own user: once it is deleted, you cannot log in with its password"
             }
-            Self::OwnPassword => "this is your own user: its present password stops working",
             Self::LastAdministrator => {
                 "it is the only SCRAM user that may manage users and ACLs; unless an administrator logs in another way, create a second one first"
             }
@@ -62,10 +60,6 @@ impl Administrator {
             lockouts.push(Lockout::LastAdministrator);
         }
         lockouts
-    }
-
-    pub fn changing_password(&self, name: &str) -> Vec<Lockout> {
-        Vec::from_iter(self.is_user(name).then_some(Lockout::OwnPassword))
     }
 
     /// For adding the ACLs if `should_exist` is true, and otherwise for removing them.

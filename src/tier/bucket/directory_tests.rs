@@ -38,6 +38,7 @@ fn an_object_beyond_the_limit_is_read_only_in_ranges_and_never_part_of_an_upload
     );
     assert_eq!(read(&bucket, "large", Some(0..10)).unwrap().len(), 10);
     let bytes = Bytes::from(vec![0; (32 << 20) + 1]);
+    assert!(block_on(bucket.put("meta".to_owned(), bytes.clone())).is_err());
     assert!(block_on(bucket.put_with_retries("meta".to_owned(), bytes)).is_err());
     assert!(!root.join("meta").exists());
 }

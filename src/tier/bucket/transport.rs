@@ -185,7 +185,9 @@ impl Transport {
                 && !matches!(limit, ResponseLimit::Range(_))
             {
                 // One acquisition for each response, so that two responses cannot wait for each other.
-                let wanted = announced.unwrap_or(u64::MAX).min(LARGE_BYTES_MAX.into());
+                let wanted = announced
+                    .unwrap_or(limit.bytes())
+                    .min(LARGE_BYTES_MAX.into());
                 permit = Some(self.large_responses.acquire_many(wanted as u32).await);
             }
             bytes.reserve((known_length as usize).saturating_sub(bytes.len()));

@@ -234,7 +234,8 @@ fn credentials_go_unencrypted_to_another_host_only_with_consent() {
     let dir = temp_dir();
     let file = dir.path().join("client.properties");
     let inherit = "basic.auth.credentials.source=SASL_INHERIT";
-    let consent = "ringmain.http.plaintext.credentials=true";
+    let consent = "ringmain.plaintext.credentials=true";
+    let former_consent = "ringmain.http.plaintext.credentials=true";
     let own = "basic.auth.user.info=app:app-secret";
     let (registry, admin) = (
         "schema config --registry",
@@ -245,6 +246,7 @@ fn credentials_go_unencrypted_to_another_host_only_with_consent() {
         (admin, "0.0.0.0", "", false),
         (admin, "http://0.0.0.0", "", false),
         (admin, "0.0.0.0", consent, true),
+        (admin, "0.0.0.0", former_consent, true),
         (registry, "http://0.0.0.0", "", false),
         (registry, "http://0.0.0.0", consent, false),
         (registry, "http://0.0.0.0", inherit, false),

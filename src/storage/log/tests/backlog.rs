@@ -2,7 +2,7 @@
 
 use futures_lite::future::yield_now;
 
-use super::node::{BACKLOG_FILE_BYTES, Held, Node, batch_of};
+use super::node::{BACKLOG_FILE_BYTES, Held, Node, Sizes, batch_of};
 use super::*;
 use crate::backlog::{BacklogSetup, BacklogUsage};
 use crate::commit::format::GroupHeader;
@@ -391,22 +391,28 @@ fn retention_frees_files_without_write_back_and_a_neighbour_pins_them_only_for_a
 }
 
 #[test]
-fn a_stored_backlog_beyond_the_memory_of_the_index_is_readable_and_grows_no_further() {
-    let disk = SimDisk::new(1);
-    live(&disk, 3, async |node| {
-        load(node, 100).await;
+fn a_stored_backlog_beyond_the_memory_of_the_index_opens_grows_no_further_and_drains() {
+    let (disk, stored_ends) = stopped_with_backlog();
+    let mut sizes = Sizes::SMALL;
+    sizes.backlog.index_bytes_max = 1;
+    let executor = SimExecutor::new(1);
+    let spawn = executor.spawn();
+    let lived = executor.run(async {
+        let node = &Node::start_sized(&disk, &spawn, 1, 2, sizes).await;
         let before = usage(node);
-        assert!(before.files > 2, "{before:?}");
-        let setup = BacklogSetup {
-            index_bytes_max: 1,
-            ..BacklogSetup::SIMULATED
-        };
-        node.storage(0).backlog.start(setup, 0);
+        assert!(before.files > 5, "{before:?}");
+        assert_eq!(ends(node), stored_ends);
         load(node, 100).await;
-        // One file may have been prepared already.
-        assert!(usage(node).files <= before.files + 1);
+        assert!(usage(node).files <= before.files);
+        assert_eq!(node.storage(0).backlog.deferred_bytes.get(), 0);
+        check(node).await;
+
+        node.force_overload(false);
+        pass_seconds(node, 10).await;
+        assert_eq!(usage(node), BacklogUsage::default());
         check(node).await;
     });
+    lived.expect("the run stalled");
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub struct Sizes {
 }
 
 impl Sizes {
-    const SMALL: Self = Self {
+    pub const SMALL: Self = Self {
         commit_log_bytes: COMMIT_LOG_BYTES,
         backlog: BacklogSetup::SIMULATED,
         open_files: 3,
