@@ -10,6 +10,7 @@ mod power;
 
 mod advice;
 mod backlog;
+mod compacted_losses;
 mod crash;
 mod damage;
 mod descriptors;
