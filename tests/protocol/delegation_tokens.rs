@@ -106,8 +106,10 @@ fn a_deleted_user_is_disconnected_on_a_node_without_tokens() {
     delete_credential(&mut alice, "bob", 1);
     assert!(is_served(&mut busy));
     delete_credential(&mut busy, "bob", 2);
-    assert!(!is_served(&mut busy));
     assert_eq!(parked.outcome(), Outcome::Closed);
+    // The connection that has deleted its own user stays open for a response that may be slow, but is not served.
+    assert!(busy.is_silent());
+    assert!(!is_served(&mut busy));
     assert!(is_served(&mut alice));
 }
 

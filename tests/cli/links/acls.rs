@@ -116,7 +116,10 @@ fn the_status_names_only_what_its_caller_may_describe() {
     }
     assert_has(&output(target, "link status l"), &["private-mirror"]);
 
-    output(target, "acl add --deny User:* --operation alter --cluster");
+    output(
+        target,
+        "acl add --deny User:* --operation alter --cluster --yes",
+    );
     for shown in [
         output(target, "link status l --partitions"),
         pair.status().to_string(),

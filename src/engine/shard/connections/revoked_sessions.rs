@@ -11,14 +11,17 @@ use super::session::{File, Session};
 use crate::net::Service;
 use ringmain_io::executor;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The same as that of the core's other periodic work, so that an idle core does not wake up more often.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How many checks a session that may have deleted its own user survives, so that it gets the response. That is sent
+/// only once all cores have applied the change. The session accepts no further request meanwhile.
+const GRACE_CHECKS: u32 = 30;
 
 /// A SCRAM session on this core.
 pub(super) struct RevocableSession<S> {
     connection: u64,
     session: Weak<Session<S>>,
-    /// The connection is closed one check later, so that a user that deletes itself gets the response.
-    was_revoked: bool,
+    grace_checks_left: u32,
 }
 
 impl<S: Service<File>> Connections<S> {
@@ -27,7 +30,7 @@ impl<S: Service<File>> Connections<S> {
             self.sasl_sessions.borrow_mut().push(RevocableSession {
                 connection,
                 session: Rc::downgrade(session),
-                was_revoked: false,
+                grace_checks_left: GRACE_CHECKS,
             });
         }
     }
@@ -41,11 +44,13 @@ impl<S: Service<File>> Connections<S> {
                 let Some(session) = watched.session.upgrade() else {
                     return false;
                 };
-                let revocation = session.revocation();
-                let was_revoked = std::mem::replace(&mut watched.was_revoked, revocation.is_some());
-                let Some(reason) = revocation.filter(|_| was_revoked) else {
+                let Some(reason) = session.revocation() else {
                     return true;
                 };
+                if session.has_altered_users() && watched.grace_checks_left > 0 {
+                    watched.grace_checks_left -= 1;
+                    return true;
+                }
                 if let Some(connection) = open.get(&watched.connection) {
                     info!(peer = %connection.socket.peer(), reason, "closing a connection");
                     connection.socket.shutdown();

@@ -94,6 +94,8 @@ pub struct SaslSession {
     state: State,
     /// Set from the first login on.
     identity: Option<Identity>,
+    /// Whether the client has asked to change SCRAM credentials, which may have been its own.
+    has_altered_users: bool,
 }
 
 impl SaslSession {
@@ -103,6 +105,7 @@ impl SaslSession {
             address,
             state: State::AwaitingHandshake,
             identity: None,
+            has_altered_users: false,
         }
     }
 
@@ -122,6 +125,10 @@ impl SaslSession {
         }
         let is_deleted = login.user.as_ref().is_some_and(ActiveUser::is_deleted);
         is_deleted.then_some("the session's user has been deleted")
+    }
+
+    pub(super) fn has_altered_users(&self) -> bool {
+        self.has_altered_users
     }
 
     /// Only SCRAM has stored users and delegation tokens, and re-authentication keeps the mechanism.
@@ -192,6 +199,7 @@ impl SaslSession {
         if let Some(reason) = self.revocation() {
             return Handled::Decided(Verdict::Close(reason.to_owned()));
         }
+        self.has_altered_users |= is(ApiKey::AlterUserScramCredentials);
         let verdict = match state {
             State::LoggedIn => match self.identity.as_ref().and_then(|it| it.login.expires_at) {
                 Some(_) if is(ApiKey::SaslHandshake) => self.handshake(frame),

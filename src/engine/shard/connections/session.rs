@@ -139,6 +139,10 @@ impl<S: Service<File>> Session<S> {
         (self.sasl.as_ref()).is_some_and(|it| it.borrow().is_revocable())
     }
 
+    pub(crate) fn has_altered_users(&self) -> bool {
+        (self.sasl.as_ref()).is_some_and(|it| it.borrow().has_altered_users())
+    }
+
     /// As [`SaslSession::revocation`].
     pub(crate) fn revocation(&self) -> Option<&'static str> {
         self.sasl.as_ref()?.borrow().revocation()

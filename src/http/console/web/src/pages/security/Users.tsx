@@ -86,8 +86,8 @@ function DeleteUser({ user: { name }, onChange, onClose }: Change & { user: User
       onClose={onClose}
     >
       <p>
-        <Code value={name} /> can then no longer log in. Its ACLs and quotas stay, and open connections stay logged in
-        until they have to re-authenticate.
+        <Code value={name} /> can then no longer log in. Its open connections are closed, and its delegation tokens are
+        revoked. Its ACLs and quotas stay.
       </p>
       {lockout.notice}
     </FormDialog>
