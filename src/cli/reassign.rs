@@ -86,9 +86,10 @@ fn execute_once(
 ) -> Result<(Report, bool), Failure> {
     let plan = (job.plan)(snapshot)?;
     let warnings = check(snapshot, &plan, args)?;
+    let is_blocked = !plan.blocked.is_empty();
     let plan = snapshot.reassignments(&plan);
     let mut report = Report::new(snapshot, &plan, args.dry_run);
-    report.warnings = warnings;
+    (report.warnings, report.is_blocked) = (warnings, is_blocked);
     let partitions = snapshot.layout.partitions.iter();
     let scope = Vec::from_iter(partitions.filter(|it| (job.in_scope)(snapshot, it)));
     let (mut awaited, mut targets) = (BTreeMap::new(), BTreeMap::new());
@@ -136,6 +137,8 @@ fn execute_once(
     if !awaited.is_empty() {
         let targets = Vec::from_iter(targets.into_iter().map(|(name, it)| (name, Some(it))));
         is_done &= submit_and_wait(cluster, &targets, &awaited, args)?;
+    } else if let Some(rate) = args.throttle {
+        throttle::remove_leftover(cluster, rate)?;
     }
     let misled = scope
         .iter()
@@ -154,7 +157,7 @@ fn submit_and_wait(
     awaited: &BTreeMap<TopicPartition, Awaited>,
     args: &MoveArgs,
 ) -> Result<bool, Failure> {
-    let former = throttle::get(cluster)?;
+    let former = throttle::Former::read(cluster, args.throttle)?;
     if let Some(rate) = args.throttle {
         throttle::set(cluster, rate)?;
     }
@@ -162,7 +165,7 @@ fn submit_and_wait(
         print_notice(&format!(
             "moving {}; throttle: {}",
             counted(awaited.len() as u64, "partition"),
-            args.throttle.unwrap_or(former)
+            args.throttle.unwrap_or(former.rate)
         ));
     }
     let mut awaited = awaited.clone();
@@ -180,9 +183,8 @@ fn submit_and_wait(
         Ok::<_, Failure>((outdated.is_empty(), watch::wait(cluster, awaited)?))
     };
     let (is_current, ended) = run().inspect_err(|_| print_notice(watch::DETACHED))?;
-    // Keep the throttle while reassignments of other commands are running.
-    if args.throttle.is_some() && !Snapshot::has_requested_moves(cluster)? {
-        throttle::set(cluster, former)?;
+    if args.throttle.is_some() {
+        former.restore(cluster)?;
     }
     throttle::mention(throttle::get(cluster)?);
     ended.verify().map(|()| is_current)

@@ -181,6 +181,12 @@ fn replicas_move_to_the_named_disk_and_a_move_is_cancelled_by_naming_its_source(
     assert_eq!(cancelled["cancelled"][0]["to"], target.to_str().unwrap());
     assert_eq!(places(&mut wire, "t", 0), [Some(source.clone()), None]);
 
+    // An interrupted command leaves its throttle and its move. The next one must not restore that throttle.
+    json_of(
+        &broker,
+        &format!("config set {MOVE_RATE}=1 --broker {node}"),
+    );
+    assert_eq!(move_to(&mut wire, "t", 0, &target), 0);
     json_of(&broker, &format!("{to_target} --throttle 1GB"));
     for partition in [0, 1] {
         let expected = [Some(target.clone()), None];

@@ -129,6 +129,35 @@ fn running_moves_are_shown_cancelled_and_watched() {
 
 #[test]
 #[ignore = "gate, release"]
+fn a_second_run_removes_the_throttle_of_an_interrupted_command() {
+    let cluster = Cluster::start(&[]);
+    cluster.create("t", &[1], &[]);
+    for _ in 0..4 {
+        cluster.append("t", &Batch::sized(1, 900_000));
+    }
+    let alter =
+        |factor, rate| format!("topic alter t --replication-factor {factor} --throttle {rate}");
+    let assert_throttle = |expected: Value| {
+        wait_equal("the throttle", expected, || {
+            cluster.json("cluster reassignments")["throttle_bytes_per_s"].take()
+        });
+    };
+    let killed = Background::start(&cluster, 1, &alter(2, "1KB"));
+    cluster.wait_moving();
+    drop(killed);
+    cluster.run(&alter(2, "1GB"));
+    assert_throttle(Value::Null);
+
+    cluster.run("cluster reassignments --throttle 500MB");
+    cluster.run(&alter(3, "1GB"));
+    assert_throttle(json!(500_000_000));
+    // This is also the state after the moves of an interrupted command have ended without it.
+    cluster.run(&alter(3, "500MB"));
+    assert_throttle(Value::Null);
+}
+
+#[test]
+#[ignore = "gate, release"]
 fn impossible_and_dangerous_moves_are_refused() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[1, 2, 3], &[]);

@@ -173,11 +173,11 @@ impl Mover<'_> {
         let former = self.own_throttle()?;
         let value = rate.bytes_per_second().map(|it| it.to_string());
         self.set(MOVE_RATE, value.as_deref())?;
-        // Restore nothing after `off`, which is permanent, or if the rate is unchanged, since an interrupted command
-        // left it.
-        Ok(Some(
-            former.filter(|it| value.as_ref().is_some_and(|new| new != it)),
-        ))
+        // Restore nothing after `off`, which is permanent. If the rate is unchanged or moves are running, an
+        // interrupted command has probably left it.
+        let is_idle = self.node.disks.iter().all(|it| it.dir.futures.is_empty());
+        let is_lasting = |it: &String| is_idle && value.as_ref().is_some_and(|new| new != it);
+        Ok(Some(former.filter(is_lasting)))
     }
 
     pub fn set(&mut self, name: &str, value: Option<&str>) -> Result<(), Failure> {
