@@ -70,7 +70,7 @@ fn failure_reason(code: i16) -> Option<&'static str> {
         ResponseError::PolicyViolation => Some("the topic's cleanup.policy must include `delete`"),
         ResponseError::NotEnoughReplicas => Some(
             "fewer replicas than min.insync.replicas are in sync, and an absent one could bring the records back; \
-             start it, and try again",
+             start it or lower that setting, and try again",
         ),
         ResponseError::NotEnoughReplicasAfterAppend | ResponseError::RequestTimedOut => Some(
             "a replica has not confirmed the deletion, so the records may come back; try again until it succeeds",

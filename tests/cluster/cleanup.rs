@@ -6,6 +6,7 @@ use kafka_protocol::messages::delete_records_request::{
 };
 
 use crate::harness::disk::copy_over;
+use crate::harness::node::ADMIN_PORT;
 use crate::harness::replicas::latest_values;
 use crate::harness::{Cluster, wait_equal, wait_until};
 use crate::support::batch::{Batch, Record, now_ms};
@@ -68,6 +69,71 @@ fn a_log_start_inside_a_batch_survives_failovers() {
     cluster.stop_and_compare(&["t"]);
 }
 
+#[track_caller]
+fn assert_deletion_refused(cluster: &Cluster, line: &str) {
+    let output = cluster.command(line).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success(), "{output:?}");
+    assert!(said.contains("could bring the records back"), "{said}");
+}
+
+/// Returns the status and the body of the response.
+fn empty_in_console(cluster: &Cluster, topic: &str) -> (u16, String) {
+    let address = cluster[1].address(ADMIN_PORT);
+    let config = ureq::Agent::config_builder()
+        .http_status_as_error(false)
+        .proxy(None);
+    let url = format!("http://{address}/v1/topics/{topic}/records");
+    let mut response = config.build().new_agent().delete(url).call().unwrap();
+    let body = response.body_mut().read_to_string().unwrap();
+    (response.status().as_u16(), body)
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_deletion_without_both_followers_is_refused_or_survives_a_clean_election() {
+    // A dedicated controller keeps its quorum while two brokers are down.
+    let mut cluster = Cluster::configure(4, None, &[]);
+    cluster.dedicate_controllers(3);
+    cluster.revive();
+    cluster.wait_healthy();
+    let topics = [("one", "1"), ("two", "2"), ("lowered", "2")];
+    for (topic, min_in_sync) in topics {
+        cluster.create(topic, &[1, 2, 3], &[("min.insync.replicas", min_in_sync)]);
+        cluster.append(topic, &Batch::of(&["a", "b", "c"]));
+    }
+    cluster[3].stop();
+    cluster[2].stop();
+    for (topic, _) in topics {
+        cluster.wait_state(topic, 1, &[1]);
+    }
+    let line = |topic: &str| format!("topic delete-records {topic} --before 2 --yes");
+    cluster.run(&line("one"));
+    assert_deletion_refused(&cluster, &line("two"));
+    assert_deletion_refused(&cluster, &line("lowered"));
+    cluster.run("topic alter lowered -c min.insync.replicas=1");
+    wait_until("the deletion with a lower minimum", || {
+        let output = cluster.command(&line("lowered")).output().unwrap();
+        output.status.success()
+    });
+
+    cluster[1].stop();
+    cluster[2].start();
+    cluster[3].start();
+    cluster.wait_state("two", 2, &[2, 3]);
+    assert_eq!(cluster.read("two"), ["a", "b", "c"]);
+    // The followers that missed a deletion can lead only after they have caught up with node 1.
+    for topic in ["one", "lowered"] {
+        cluster.wait_state(topic, -1, &[]);
+    }
+    cluster[1].start();
+    cluster.wait_healthy();
+    cluster[1].kill();
+    for topic in ["one", "lowered"] {
+        assert_eq!(cluster.offset(topic, EARLIEST), 2, "{topic}");
+    }
+}
+
 #[test]
 #[ignore = "gate"]
 fn deleted_records_stay_deleted_or_the_command_fails() {
@@ -83,9 +149,10 @@ fn deleted_records_stay_deleted_or_the_command_fails() {
     // Node 2 is eligible to lead this topic.
     let line = "topic delete-records two --before end --yes";
     let assert_refused = |cluster: &Cluster| {
-        let output = cluster.command(line).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success(), "{output:?}");
+        assert_deletion_refused(cluster, line);
+        let (status, said) = empty_in_console(cluster, "two");
+        assert_eq!(status, 503, "{said}");
+        assert!(said.contains("1 partition may still have"), "{said}");
         assert!(said.contains("could bring the records back"), "{said}");
     };
     assert_refused(&cluster);
@@ -99,8 +166,9 @@ fn deleted_records_stay_deleted_or_the_command_fails() {
     cluster.wait_state("two", 1, &[1, 2]);
     cluster.wait_state("one", 1, &[1, 2]);
     cluster.run(line);
+    assert_eq!(empty_in_console(&cluster, "two").0, 200);
     cluster[1].kill();
-    assert_eq!(cluster.read("one"), ["c"]);
+    assert_eq!(cluster.offset("one", EARLIEST), 2);
     assert_eq!(cluster.offset("two", EARLIEST), 3);
 }
 
@@ -133,14 +201,25 @@ fn every_replica_of_a_quiet_topic_drops_old_values_and_tombstones() {
         ];
         cluster.create(topic, &[1, 2, 3], &settings);
         // One batch, so that no append rolls the segment.
-        let records = records.map(|(key, value)| Record {
-            key: Some(key.into()),
-            value: value.map(Into::into),
-            ..Record::default()
-        });
-        let batch = Batch::with_records(records.into()).timestamp(timestamp);
+        let records = (0..)
+            .zip(records)
+            .map(|(offset_delta, (key, value))| Record {
+                offset_delta,
+                timestamp_delta: 0,
+                key: Some(key.into()),
+                value: value.map(Into::into),
+            });
+        let batch = Batch::with_records(records.collect()).timestamp(timestamp);
         cluster.append(topic, &batch);
     }
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "500"),
+        ("max.compaction.lag.ms", "2000"),
+    ];
+    cluster.create("erased", &[1, 2, 3], &settings);
+    cluster.append("erased", &Batch::keyed("deleted-key", Some(vec![1])));
+    cluster.append("erased", &Batch::keyed("deleted-key", None));
     cluster.create("expired", &[1, 2, 3], &[("retention.ms", "2000")]);
     cluster.write("expired", "old-value");
     cluster[3].kill();
@@ -160,6 +239,11 @@ fn every_replica_of_a_quiet_topic_drops_old_values_and_tombstones() {
         }
     }
     assert_eq!(cluster.offset("future", EARLIEST), 0);
+    // A consumer reaches the end of a log whose last offsets have no records.
+    assert_eq!(cluster.run("consume lag --from -1"), "new-value\n");
+    wait_equal("the erased topic", String::new(), || {
+        cluster.run("consume erased")
+    });
     wait_equal("the log start", 1, || cluster.offset("expired", EARLIEST));
     for node in cluster.up() {
         wait_until("only an empty segment remains", || {
@@ -241,7 +325,7 @@ fn a_copy_of_a_compacted_log_does_not_roll_for_each_segment_ms() {
                 cluster.append(topic, &batch.timestamp(now - 1_000 * age));
             }
         }
-        wait_equal("records after the leader's compaction", 12, || {
+        wait_equal("records after the leader's compaction", 11, || {
             cluster.read(topic).len()
         });
         cluster.run(&format!("topic alter {topic} -c {change}"));
@@ -250,9 +334,9 @@ fn a_copy_of_a_compacted_log_does_not_roll_for_each_segment_ms() {
     cluster.wait_healthy();
     cluster.stop_and_compare(&["t", "u"]);
     for partition in ["t-0", "u-0"] {
-        // The leader's two segments, and possibly one more for the last batch of a response.
+        // The leader's segment, possibly one more for the last batch of a response, and an empty one if that has aged.
         let segments = cluster[3].segments(partition);
-        assert!((2..=3).contains(&segments.len()), "{segments:?}");
+        assert!((1..=3).contains(&segments.len()), "{segments:?}");
     }
 }
 

@@ -35,7 +35,7 @@ pub(super) async fn empty(
 ) -> Result<Json<Emptied>, ApiError> {
     check_topic_name(&name)?;
     session.require_changes()?;
-    // Check explicitly: for an empty topic, no request is sent that a broker could deny.
+    // Check explicitly: for a topic that never had records, no request is sent that a broker could deny.
     session.require(Operation::Delete, ResourceType::Topic, &name)?;
     if name == SCHEMAS_TOPIC {
         return Err(ApiError::bad_request(format!(
@@ -124,18 +124,24 @@ fn delete_all(
         offsets.extend(filled.map(|it| (*partition, it.0..it.1)));
     }
     let counts = count_records(cluster, topic, &offsets, memory);
-    let ends: BTreeMap<i32, i64> = offsets.iter().map(|(index, it)| (*index, it.end)).collect();
+    // After a request that failed, a partition may be empty only on its leader. So it is sent again, and counts as emptied
+    // only when the replicas have confirmed it.
+    let ends: BTreeMap<i32, i64> = ranges
+        .iter()
+        .filter_map(|(partition, range)| Some((*partition, range.as_ref().ok()?.1)))
+        .filter(|(_, end)| *end > 0)
+        .collect();
     let result = cluster.delete_records(topic, &ends, CHANGE_TIMEOUT_MS, &mut starts);
     let mut outcome = Outcome {
         deleted: starts.keys().filter_map(|it| counts.get(it).copied()).sum(),
-        has_deleted: !starts.is_empty(),
+        has_deleted: starts.keys().any(|it| offsets.contains_key(it)),
         left: Vec::new(),
         is_uncertain: !ends.is_empty() && result.as_ref().is_err_and(may_have_deleted),
         failure: result.err().map(|it| refusal(&topic.name, it)),
     };
     for (partition, range) in ranges {
         match range {
-            Ok((start, end)) if start == end || starts.contains_key(&partition) => {}
+            Ok(_) if !ends.contains_key(&partition) || starts.contains_key(&partition) => {}
             Ok(_) => outcome.left.push(partition),
             Err(gap) => {
                 outcome.left.push(partition);

@@ -75,7 +75,7 @@ async fn offsets(log: &SimLog) -> Vec<i64> {
     let bytes = bytes_of::<SimFile>(&found.await.unwrap()).await.unwrap();
     let (mut rest, mut offsets) = (&bytes[..], Vec::new());
     while !rest.is_empty() {
-        let batch = BatchContents::read(rest).unwrap();
+        let batch = BatchContents::read(&Bytes::copy_from_slice(rest)).unwrap();
         offsets.extend(batch.records().map(|it| it.unwrap().offset.0));
         rest = &rest[batch.header.total_bytes..];
     }
