@@ -2,6 +2,8 @@
 //!
 //! A request with the tagged field [`TAG`] gets that field in each result, as JSON. Kafka ignores it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// Far above the tags that Kafka assigns.
@@ -31,6 +33,9 @@ pub struct DirDetails {
     /// Its replicas of the partitions that are being reassigned.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reassigning: Vec<ReassigningReplica>,
+    /// The bytes per second of the disk moves to it that have been measured, by partition, such as `orders-0`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub move_rates: BTreeMap<String, u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -125,14 +125,18 @@ fn a_rolling_restart_starts_no_copy_and_an_outage_only_a_second_one() {
         script.power_off(node);
         script.run_for(TIMEOUT_MS / 2);
         script.heal();
+        script.run_until("the node is in sync again", || script.isr().len() == 3);
     }
     assert_eq!(script.trace.count_of("repair"), 0);
     [1, 2].into_iter().for_each(|it| script.power_off(it));
-    script.run_for(3 * TIMEOUT_MS);
-    assert_eq!(script.image().balancing().hold, Some(Hold::Outage));
+    script.run_until("the outage holds the repairs back", || {
+        script.image().balancing().hold == Some(Hold::Outage)
+    });
+    script.run_until("the last copy has a second", || script.isr().len() == 2);
+    // The outage ends with the last replica of one node, and the other's timeout starts again.
+    script.run_for(TIMEOUT_MS / 2);
     assert_eq!(script.trace.count_of("repair"), 1);
-    assert_eq!(script.partition(script.key).isr.len(), 2);
-    script.run_until("the outage has ended, and both nodes are replaced", || {
+    script.run_until("both nodes are replaced", || {
         (script.partition(script.key).replicas.iter()).all(|it| it.0 > 2)
     });
     assert_eq!(script.trace.count_of("repair"), 2);

@@ -106,6 +106,23 @@ fn replicas_change_their_disks_and_stay_in_sync() {
 
 #[test]
 #[ignore = "gate, release"]
+fn a_move_between_disks_shows_its_rate_and_time_left() {
+    let cluster = start();
+    cluster.create(TOPIC, &[1], &[]);
+    fill(&cluster);
+    begin_slow_move(&cluster, 1, &other_dir(&cluster, 1));
+    wait_until("an estimate that fits the throttle", || {
+        let listed = cluster.json("disk list --node 1");
+        let mut moves = listed.as_array().unwrap().iter().map(|it| &it["moves"][0]);
+        moves.any(|it| {
+            matches!(it["bytes_per_second"].as_u64(), Some(500..2_000))
+                && matches!(it["seconds_left"].as_u64(), Some(1_000..4_100))
+        })
+    });
+}
+
+#[test]
+#[ignore = "gate, release"]
 fn a_copy_follows_a_truncation_and_goes_when_its_replica_is_reassigned() {
     let mut cluster = start();
     let configs = [

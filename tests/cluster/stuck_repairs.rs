@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::balancing::{FAST, replicas, wait_status};
+use crate::bootstrap_servers::set_servers;
 use crate::harness::background::Background;
 use crate::harness::disk::{FIRST_RECORD, flip};
 use crate::harness::node::ADMIN_PORT;
@@ -18,6 +19,7 @@ const THROTTLE: &str = "ringmain.reassignment.throttled.rate";
 /// Node 1 is the only voter, so that any other node may die. Each character of `racks` is a node's rack.
 fn configure(racks: &str, settings: &[(&str, &str)]) -> Cluster {
     let mut cluster = Cluster::configure(1, None, &[]);
+    set_servers(&mut cluster, 1, &[1]);
     for _ in 1..racks.len() {
         cluster.add_node(1).set("process.roles", "broker");
     }
@@ -112,6 +114,7 @@ fn a_users_move_shows_the_rate_of_each_throttle_or_what_it_waits_for() {
     cluster[1].set_throttle(THROTTLE, Some(2_000));
     wait_views(&cluster, is_at(2_000));
     cluster[1].set_throttle("leader.replication.throttled.rate", Some(500));
+    cluster[1].set_throttle(THROTTLE, None);
     wait_views(&cluster, is_at(500));
     assert!(cluster.run("cluster reassignments").contains("/s, about "));
     cluster[2].kill();
@@ -187,6 +190,36 @@ fn a_node_is_replaced_while_the_controller_repairs_another() {
 
 #[test]
 #[ignore = "gate, release"]
+fn a_replacement_goes_as_far_as_it_can_if_a_repair_has_used_its_successor() {
+    let mut cluster = configure("aaaaa", &[FAST]);
+    (1..=4).for_each(|id| cluster[id].start());
+    wait_status(&cluster, &["4 of 4 brokers up"]);
+    cluster.create("repaired", &[1, 2, 3], &[]);
+    cluster[2].kill();
+    wait_equal("the repair", vec![vec![1, 4, 3]], || {
+        replicas(&cluster, "repaired")
+    });
+    cluster.create("other", &[1, 3], &[]);
+    cluster.run("cluster reassignments --pause");
+    cluster[3].kill();
+    cluster.wait_state("other", 1, &[1]);
+    let report = cluster.json("cluster replace 3 --with 4");
+    assert_eq!(report["steps"], Value::Null);
+    assert_eq!(
+        report["next_steps"][0],
+        "start another node for the replicas that are left on node 3"
+    );
+    assert_eq!(replicas(&cluster, "other"), [[1, 4]]);
+
+    cluster[5].start();
+    wait_status(&cluster, &["3 of 5 brokers up"]);
+    let report = cluster.json("cluster replace 3 --with 4");
+    assert_eq!(report["steps"], json!(["unregister node 3"]));
+    assert_eq!(replicas(&cluster, "repaired"), [[1, 4, 5]]);
+}
+
+#[test]
+#[ignore = "gate, release"]
 fn a_command_takes_over_a_repair_that_is_paused() {
     let mut cluster = start("aaa", &[FAST]);
     cluster.create("t", &[1, 2], &[]);
@@ -217,11 +250,7 @@ fn two_directories_on_one_file_system_count_once_and_a_full_one_ends_the_command
         (0..12).for_each(|_| _ = cluster.append(&topic, &Batch::sized(1, 900_000)));
     }
     // Half of the replicas would fit beside the reserve.
-    let free = || {
-        cluster[2].status()["disks"][1]["free_bytes"]
-            .as_u64()
-            .unwrap()
-    };
+    let free = || cluster[2].disk_status()["free_bytes"].as_u64().unwrap();
     let (used, usable) = cluster[2].disk_use();
     cluster[2].take_space(usable - used - (105 << 20));
     wait_until("the measurement", || free() < 110 << 20);

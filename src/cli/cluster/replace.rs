@@ -77,7 +77,8 @@ pub(super) fn run(args: &ReplaceArgs) -> Result<(), Failure> {
     }
     let exists = broker.is_some() || is_member(&quorum, old);
     let mut is_running = broker.is_some_and(|it| it.is_up);
-    if exists && !is_running && args.begin(&mut steps, format!("unregister node {old}")) {
+    let may_unregister = exists && !is_running && !report.is_blocked;
+    if may_unregister && args.begin(&mut steps, format!("unregister node {old}")) {
         is_running = !unregister(&mut cluster, old, broker.is_none())?;
         steps.truncate(steps.len() - usize::from(is_running));
     }
@@ -86,9 +87,12 @@ pub(super) fn run(args: &ReplaceArgs) -> Result<(), Failure> {
             "node {old} is not in the cluster, so nothing is left to replace"
         ));
     }
-    if is_running {
+    if is_running || report.is_blocked {
         let profile = args.connect.config.profile_option();
-        report.next_steps.push(format!("stop node {old}"));
+        report.next_steps.push(match is_running {
+            true => format!("stop node {old}"),
+            false => format!("start another node for the replicas that are left on node {old}"),
+        });
         (report.next_steps).push(format!(
             "ringmain cluster replace {old} --with {new}{profile}"
         ));

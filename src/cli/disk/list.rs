@@ -4,7 +4,10 @@ use clap::Args;
 use serde::Serialize;
 
 use super::{Disk, Node, describe_nodes};
+use crate::reassign::report::outlook_text;
 use ringmain_base::units::show_bytes;
+use ringmain_client::reassignment_progress::Outlook;
+use ringmain_cluster::balancing::progress::Wait;
 use ringmain_command::output::{print_json, print_line, print_lines};
 use ringmain_command::{Column, ConnectArgs, Failure, Listing};
 use ringmain_protocol::dir_details::FailedMove;
@@ -49,6 +52,24 @@ struct Move {
     to: String,
     bytes: u64,
     copied_bytes: u64,
+    #[serde(flatten)]
+    outlook: Outlook,
+}
+
+/// `rate` is `None` until the node has measured it.
+fn outlook(node: i32, rate: Option<u64>, bytes: u64, copied_bytes: u64) -> Outlook {
+    match rate {
+        None if copied_bytes == 0 => Outlook::Waiting(Wait::Turn),
+        None => Outlook::Waiting(Wait::Measurement),
+        Some(0) => Outlook::Waiting(Wait::Stalled(node)),
+        Some(bytes_per_second) => Outlook::Copying {
+            bytes_per_second,
+            seconds_left: bytes
+                .saturating_sub(copied_bytes)
+                .div_ceil(bytes_per_second)
+                .max(1),
+        },
+    }
 }
 
 pub fn run(args: &ListArgs) -> Result<(), Failure> {
@@ -71,9 +92,13 @@ fn row(node: &Node, disk: &Disk) -> Row {
     let details = dir.details.clone().unwrap_or_default();
     let moves = node.disks.iter().flat_map(|target| {
         (target.dir.futures.iter()).filter_map(|(name, copied_bytes)| {
+            let (bytes, partition) = (*dir.replicas.get(name)?, format!("{}-{}", name.0, name.1));
+            let details = target.dir.details.as_ref();
+            let rate = details.and_then(|it| it.move_rates.get(&partition).copied());
             Some(Move {
-                bytes: *dir.replicas.get(name)?,
-                partition: format!("{}-{}", name.0, name.1),
+                outlook: outlook(node.broker.id, rate, bytes, *copied_bytes),
+                bytes,
+                partition,
                 to: target.dir.path.clone(),
                 copied_bytes: *copied_bytes,
             })
@@ -138,9 +163,9 @@ fn print(rows: &[Row]) -> Result<(), Failure> {
         }
         for it in &row.moves {
             let (copied, size) = (show_bytes(it.copied_bytes), show_bytes(it.bytes));
-            let (partition, to) = (&it.partition, &it.to);
+            let (partition, to, outlook) = (&it.partition, &it.to, outlook_text(it.outlook));
             print_line(&format!(
-                "{disk}: {partition} is moving to {to}, {copied} of {size}"
+                "{disk}: {partition} is moving to {to}, {copied} of {size}; {outlook}"
             ))?;
         }
         for FailedMove { partition, reason } in &row.failed_moves {

@@ -59,7 +59,7 @@ fn most_urgent_first(moves: &[Move]) -> Vec<&Move> {
     [waiting, others].concat()
 }
 
-fn outlook_text(outlook: Outlook) -> String {
+pub(crate) fn outlook_text(outlook: Outlook) -> String {
     match outlook {
         Outlook::Copying {
             bytes_per_second,
@@ -133,6 +133,9 @@ pub struct Report {
     nodes: Vec<NodeChange>,
     pub(crate) already_running: usize,
     pub(crate) leaders_elected: usize,
+    /// Whether the plan has left out partitions that cannot move yet.
+    #[serde(skip)]
+    pub(crate) is_blocked: bool,
     /// What was done besides the moves, or would be.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) steps: Vec<String>,
@@ -220,6 +223,7 @@ impl Report {
             }
         }
         self.leaders_elected += later.leaders_elected;
+        self.is_blocked = later.is_blocked;
         for warning in later.warnings {
             if !self.warnings.contains(&warning) {
                 self.warnings.push(warning);

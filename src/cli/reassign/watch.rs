@@ -8,7 +8,7 @@ use ringmain_base::compact::CollectCompact;
 use ringmain_base::text::counted;
 use ringmain_client::reassignment_progress::{Move, find_partition, progress};
 use ringmain_client::reassignments::{Reassignment, Reassignments, TopicPartition};
-use ringmain_client::{BrokerInfo, Cluster, ClusterInfo};
+use ringmain_client::{BrokerInfo, ClientError, Cluster, ClusterInfo};
 use ringmain_cluster::balancing::progress::Wait;
 use ringmain_command::{Failure, print_notice, watch};
 
@@ -89,18 +89,14 @@ pub fn wait(
     let (mut ended, mut waits) = (Ended::default(), Waits::default());
     watch(DETACHED, |bar| {
         let started = Instant::now();
-        let (mut running, live) =
-            cluster.with_failover(|it| Ok((it.home().reassignments()?, it.live_brokers()?)))?;
-        running.retain(|name, it| {
-            pending
-                .get(name)
-                .is_some_and(|own| !own.is_succeeded_by(it, &live))
-        });
+        let running = cluster.with_failover(|it| still_running(it, &pending))?;
         if running.is_empty() || !bar.is_hidden() || measured_at.elapsed() >= MEASURE_INTERVAL {
             // Each move is judged soon after its end, before the controller may move its partition again.
-            let (info, later) = cluster.with_failover(|it| {
+            let (running, info, later) = cluster.with_failover(|it| {
+                // After a failover, the first list may be older than the moves.
                 it.home().sync_metadata()?;
-                Ok((it.info()?, it.home().reassignments()?))
+                let running = still_running(it, &pending)?;
+                Ok((running, it.info()?, it.home().reassignments()?))
             })?;
             let over = pending.extract_if(.., |name, _| !running.contains_key(name));
             let missed = over.filter(|(name, it)| is_missed(name, it, &info, &later));
@@ -137,6 +133,17 @@ pub fn wait(
         Ok(Continue(pause))
     })?;
     Ok(ended)
+}
+
+fn still_running(
+    cluster: &mut Cluster,
+    pending: &BTreeMap<TopicPartition, Awaited>,
+) -> Result<Reassignments, ClientError> {
+    let mut running = cluster.home().reassignments()?;
+    let live = cluster.live_brokers()?;
+    running
+        .retain(|name, it| (pending.get(name)).is_some_and(|own| !own.is_succeeded_by(it, &live)));
+    Ok(running)
 }
 
 /// `running` was listed after `info`, which shows the old and the new replicas of a move together.

@@ -93,6 +93,8 @@ pub enum Wait {
     Producers,
     /// All new replicas are in sync, but the old ones cannot be removed yet.
     InSyncReplicas,
+    /// A move between a node's disks has not begun, since only a few run at a time.
+    Turn,
     Measurement,
 }
 
@@ -145,7 +147,7 @@ impl Wait {
             Self::DiskSpace(_) | Self::Leader | Self::Node(_) => true,
             Self::Damage(_) | Self::Stalled(_) => true,
             Self::Resume | Self::Throttle | Self::Producers => false,
-            Self::InSyncReplicas | Self::Measurement => false,
+            Self::InSyncReplicas | Self::Turn | Self::Measurement => false,
         }
     }
 
@@ -161,6 +163,7 @@ impl Wait {
             Self::Throttle => "throttle",
             Self::Producers => "producers",
             Self::InSyncReplicas => "in_sync_replicas",
+            Self::Turn => "turn",
             Self::Measurement => "measurement",
         }
     }
@@ -179,7 +182,7 @@ impl fmt::Display for Wait {
             ),
             Self::Stalled(node) => write!(
                 f,
-                "waits for node {node}, which copies nothing; see its log and the leader's"
+                "waits for node {node}, which copies nothing; see the nodes' logs"
             ),
             Self::Resume => f.write_str("waits for `ringmain cluster reassignments --resume`"),
             Self::Throttle => f.write_str("waits for a throttle above 0"),
@@ -189,6 +192,7 @@ impl fmt::Display for Wait {
             Self::InSyncReplicas => {
                 f.write_str("waits for enough of its replicas to be in sync and intact")
             }
+            Self::Turn => f.write_str("waits for the node's earlier moves between disks"),
             Self::Measurement => f.write_str("waits for a measurement of its rate"),
         }
     }

@@ -178,7 +178,10 @@ pub(super) fn estimate(
         }
     }
     let is_waiting = |it: &RunningCopy| it.pace.is_err_and(|it| it != Wait::Measurement);
-    if config.is_paused || copies.iter().any(is_waiting) {
+    // A move that has nothing left to copy waits for other replicas to be in sync.
+    let copying = BTreeSet::from_iter(copies.iter().map(|it| it.key));
+    let awaits_replicas = (seen.image.automatic_moves()).any(|it| !copying.contains(&it.0));
+    if config.is_paused || awaits_replicas || copies.iter().any(is_waiting) {
         return state;
     }
     let seconds = bytes_of.into_iter().map(|((node, receives), bytes)| {

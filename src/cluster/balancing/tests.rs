@@ -420,9 +420,23 @@ fn copies_that_make_no_progress_give_up_their_slots_and_the_estimate() {
     cluster.measured.throttle = Some(4 << 20);
     assert_eq!(after_a_minute(&mut cluster), (2, 3_072));
     cluster.measure(1 << 20, 0);
-    assert_eq!(after_a_minute(&mut cluster), (2, 6_144));
+    // The leader of eight partitions sends one of the two copies.
+    assert_eq!(after_a_minute(&mut cluster), (2, 8_192));
     cluster.measure(0, 60);
     assert_eq!(after_a_minute(&mut cluster), (4, 0));
+}
+
+#[test]
+fn a_complete_copy_whose_move_cannot_end_has_no_estimate() {
+    let mut cluster = Cluster::new("aaaa", 3, 1);
+    cluster.finishes_copies = false;
+    cluster.set_down(1, true);
+    cluster.run(31);
+    assert_eq!(cluster.image.balancing().seconds_left, 103);
+    cluster.edit_all(|draft| draft.set_isr(|it| it != NodeId(1)));
+    cluster.run(1);
+    let state = cluster.image.balancing();
+    assert_eq!((state.pending_partitions, state.seconds_left), (1, 0));
 }
 
 /// Release 0.5.0 ignores the bytes after a message.

@@ -2,7 +2,7 @@
 
 use super::placement::{Placement, Role};
 use super::space::Limit;
-use super::{Goal, Layout, Plan};
+use super::{Goal, Layout, Obstacle, Plan};
 use ringmain_base::text::counted;
 
 /// Leaves alone the partitions that are moving or offline, and the replicas on cordoned or full nodes.
@@ -25,7 +25,12 @@ pub fn rebalance(layout: &Layout) -> Result<Plan, String> {
 
 /// Replaces each replica on `node`, and others only if the move could not end without that. The replicas go to
 /// `successor`, unless it has one of the partition already, lacks the space, or that would lower the rack spread.
+///
+/// With several nodes down, a repair may have given the successor the replica of another one. If no node is left for
+/// such a partition, it is listed as blocked, and the other partitions still move.
 pub fn decommission(layout: &Layout, node: i32, successor: Option<i32>) -> Result<Plan, String> {
+    let down = Vec::from_iter(layout.nodes.iter().filter(|it| !it.1.is_up).map(|it| *it.0));
+    let is_one_of_several_down = down.len() > 1 && down.contains(&node);
     let mut placement = Placement::new(layout);
     placement.exclude(|id| id == node);
     for (index, partition) in placement.partitions() {
@@ -38,7 +43,13 @@ pub fn decommission(layout: &Layout, node: i32, successor: Option<i32>) -> Resul
                 && placement.keeps_spread(index, position, *it)
                 && placement.fits(index, *it, Limit::Repair)
         });
-        let to = heir.or_else(|| placement.best_new_node(index, Some(position))).ok_or_else(|| match partition.replicas.len() {
+        let to = heir.or_else(|| placement.best_new_node(index, Some(position)));
+        let has_successor = successor.is_some_and(|it| partition.replicas.contains(&it));
+        if to.is_none() && has_successor && is_one_of_several_down {
+            placement.block(Goal::Repair, Obstacle::NoNode, Some(node), 1);
+            continue;
+        }
+        let to = to.ok_or_else(|| match partition.replicas.len() {
             1 => format!("it has the last copy of {}, and no other node can take it; add or start a node", partition.label()),
             count => format!("{} has {count} replicas, and no other node can take one; add or start a node, or run `ringmain topic alter {} --replication-factor {}`", partition.label(), partition.name.0, count - 1),
         })?;

@@ -294,6 +294,26 @@ fn a_decommission_replaces_a_dead_replica_too_if_its_move_could_not_end_otherwis
 }
 
 #[test]
+fn a_replacement_skips_a_partition_that_a_repair_has_given_to_the_successor() {
+    let mut before = layout(4, 1, 3, 3, &[0, 0]);
+    before.partitions[0].replicas = vec![0, 1, 2];
+    before.partitions[1].replicas = vec![0, 3, 2];
+    before.nodes.get_mut(&2).unwrap().is_up = false;
+    let mut only_one_down = before.clone();
+    only_one_down.partitions.remove(0);
+    only_one_down.nodes.remove(&1);
+    assert!(decommission(&only_one_down, 2, Some(3)).is_err());
+
+    before.nodes.get_mut(&1).unwrap().is_up = false;
+    assert!(decommission(&before, 2, None).is_err());
+    let plan = decommission(&before, 2, Some(3)).unwrap();
+    let moves = Vec::from_iter(plan.moves.iter().map(|it| (it.index, it.target.clone())));
+    assert_eq!(moves, [(0, vec![0, 1, 3])]);
+    let blocked = Vec::from_iter(plan.blocked.iter().map(|it| (it.obstacle, it.partitions)));
+    assert_eq!(blocked, [(Obstacle::NoNode, 1)]);
+}
+
+#[test]
 fn directories_on_one_file_system_count_once() {
     let dir = |used_mb: u64, device| {
         let dir = Dir::new(1_000 * MB, 0, (1_000 - used_mb) * MB, true);

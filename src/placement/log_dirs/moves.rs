@@ -12,6 +12,7 @@ use ringmain_base::sync::lock;
 use ringmain_base::token_bucket::TokenBucket;
 use ringmain_base::{PartitionIndex, TopicId};
 use ringmain_cluster::TopicImage;
+use ringmain_cluster::balancing::progress::Meter;
 use ringmain_storage::log_manager::PartitionKey;
 
 /// The maximum number of directory preferences for replicas that the node does not have yet. Further replicas are
@@ -20,6 +21,9 @@ const PREFERENCES_MAX: usize = 10_000;
 
 /// How long unused throttle capacity accumulates.
 const BURST: Duration = Duration::from_millis(100);
+
+/// A copy that has not grown for this long has a rate of 0.
+const STALL_SECONDS: u64 = 30;
 
 #[derive(Debug, Default)]
 pub struct DirMoves {
@@ -51,6 +55,7 @@ pub struct Move {
     /// The directory that has the replica's future folder.
     pub future_in: Option<DirIndex>,
     pub progress: Option<Progress>,
+    meter: Option<Meter>,
     /// The throttle of a move that the node has requested itself, in bytes per second.
     pub automatic_rate: Option<u64>,
     is_claimed: bool,
@@ -93,6 +98,7 @@ impl DirMoves {
             target: None,
             future_in: None,
             progress: None,
+            meter: None,
             automatic_rate: None,
             is_claimed: false,
         });
@@ -144,6 +150,23 @@ impl DirMoves {
 
     pub fn all(&self) -> BTreeMap<PartitionKey, Move> {
         lock(&self.state).moves.clone()
+    }
+
+    /// The measured bytes per second of the moves to one directory, by the partition's name.
+    pub fn rates(&self, target: DirIndex, now: Duration) -> BTreeMap<String, u64> {
+        let moves = &lock(&self.state).moves;
+        let own = moves.iter().filter(|it| it.1.future_in == Some(target));
+        let rates = own.filter_map(|(key, it)| {
+            let mut meter = it.meter?;
+            meter.record(now, it.progress?.copied_bytes);
+            let activity = meter.activity();
+            let rate = match activity.idle_seconds < STALL_SECONDS {
+                true => activity.bytes_per_second?,
+                false => 0,
+            };
+            Some((format!("{}-{}", it.topic, key.partition), rate))
+        });
+        rates.collect()
     }
 
     pub fn failures(&self) -> BTreeMap<PartitionKey, String> {
@@ -216,9 +239,15 @@ impl Claim<'_> {
         self.moves.update(self.key, |it| it.future_in = dir);
     }
 
-    pub fn set_progress(&self, progress: Progress) {
-        let change = |it: &mut Move| it.progress = (it.target == it.future_in).then_some(progress);
-        self.moves.update(self.key, change);
+    pub fn set_progress(&self, progress: Progress, now: Duration) {
+        self.moves.update(self.key, |it| {
+            let former = it.meter.filter(|_| it.progress.is_some());
+            let meter = it
+                .meter
+                .insert(former.unwrap_or(Meter::new(now, progress.copied_bytes)));
+            meter.record(now, progress.copied_bytes);
+            it.progress = (it.target == it.future_in).then_some(progress);
+        });
     }
 
     /// The future folder has become the replica.

@@ -24,6 +24,7 @@ use crate::shard::offsets::Inspect;
 use ringmain_base::PartitionIndex;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::limits::TOPIC_NAME_CHARS_MAX;
+use ringmain_base::time::monotonic_now;
 use ringmain_placement::log_dirs::{DirIndex, DirSpace, LogDir, LogDirs};
 use ringmain_protocol::dir_details::{self, DirDetails};
 
@@ -51,6 +52,7 @@ pub(crate) async fn describe_log_dirs(
             append_reserve_bytes: broker.shard().replicas().stores()[0]
                 .reserve_bytes_of(space.map_or(0, |it| it.total_bytes)),
             reassigning: dirs.reassigning(&broker.image(), broker.config().node_id, index),
+            move_rates: dirs.moves.rates(index, monotonic_now()),
             ..it
         });
         if let Some(json) = details.and_then(|it| serde_json::to_vec(&it).ok()) {

@@ -375,10 +375,11 @@ impl<C: Core> Job<'_, C> {
         // A replica that is deleted or rebuilt cannot be read.
         self.check()?;
         let copied = copied?;
-        self.claim.set_progress(Progress {
+        let progress = Progress {
             copied_bytes: self.copy.copied_bytes(),
             offset_lag: self.copy.offset_lag(),
-        });
+        };
+        self.claim.set_progress(progress, monotonic_now());
         let Some(copied) = copied else {
             return Ok(true);
         };

@@ -60,6 +60,9 @@ pub(super) async fn list(session: Session) -> Result<Json<Reassignments>, ApiErr
 
 fn running(cluster: &mut Cluster) -> Result<Vec<Reassignment>, ApiError> {
     let running = cluster.home().reassignments()?;
+    if running.is_empty() {
+        return Ok(Vec::new());
+    }
     let info = cluster.info()?;
     let dirs = Survey::new(cluster)?.dirs();
     let has_responded = |node: &i32| dirs.contains_key(node);
