@@ -1,7 +1,9 @@
 //! The dynamic broker settings that have no effect when they are set for one node.
 
 use super::families::setting_of;
-use super::rebalance::{DISK_PERCENT_MAX, LEADER_RACKS, MODE, PAUSED};
+use super::rebalance::{
+    DISK_PERCENT_MAX, LEADER_RACKS, MODE, NODE_MOVES_MAX, NODE_TIMEOUT, PAUSED,
+};
 use super::retention::RETENTION_SETTINGS;
 use super::table::Support;
 
@@ -12,14 +14,14 @@ pub const ELECTION_SETTINGS: [&str; 3] = [
     "unclean.leader.election.enable",
 ];
 
-/// The settings with which the active controller plans automatic moves for all nodes.
+/// The settings with which the active controller plans automatic moves. Its file counts for all nodes.
 pub const BALANCING_SETTINGS: [&str; 6] = [
     DISK_PERCENT_MAX,
     LEADER_RACKS,
     MODE,
+    NODE_MOVES_MAX,
+    NODE_TIMEOUT,
     PAUSED,
-    "ringmain.rebalance.node.moves.max",
-    "ringmain.rebalance.node.timeout.ms",
 ];
 
 /// What a node is, as far as that decides which of its own settings have an effect.

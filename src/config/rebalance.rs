@@ -8,7 +8,8 @@ use super::layers::BrokerSettings;
 
 pub const PAUSED: &str = "ringmain.rebalance.paused";
 pub const DISK_PERCENT_MAX: &str = "ringmain.rebalance.disk.max.percent";
-/// The nodes take it from the metadata, so that they agree.
+pub const NODE_MOVES_MAX: &str = "ringmain.rebalance.node.moves.max";
+pub const NODE_TIMEOUT: &str = "ringmain.rebalance.node.timeout.ms";
 pub const MODE: &str = "ringmain.rebalance.mode";
 /// A setting of topics, and of brokers as its default.
 pub const LEADER_RACKS: &str = "ringmain.leader.racks";
@@ -85,11 +86,11 @@ impl RebalanceConfig {
         let reader = settings.reader();
         Self {
             is_paused: reader.boolean(PAUSED),
-            node_timeout: reader.duration("ringmain.rebalance.node.timeout.ms"),
+            node_timeout: reader.duration(NODE_TIMEOUT),
             disk: DiskLimits {
                 max: reader.unsigned(DISK_PERCENT_MAX),
             },
-            node_moves_max: reader.unsigned("ringmain.rebalance.node.moves.max"),
+            node_moves_max: reader.unsigned(NODE_MOVES_MAX),
             rate: reader.unsigned("ringmain.rebalance.throttled.rate"),
         }
     }

@@ -30,7 +30,7 @@ pub fn problem(setting: &DifferingSetting, commands: &Commands) -> Problem {
                 "{name} stays {in_force}, which a former node had, so that nothing is deleted ({values})"
             ),
             format!(
-                "Write the value that you want into the nodes' files and restart them{or_set}."
+                "To keep less, change {name} in one node's file and restart that node{or_set}. A restart without a change is not enough."
             ),
         ),
         Cause::EarlierRelease => (

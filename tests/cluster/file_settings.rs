@@ -238,15 +238,17 @@ fn replacements_with_silent_files_keep_what_the_cluster_kept() {
     write_month_old_record(&cluster, "t");
     (cluster.add_node(3)).set(RETENTION_CHECKS.0, RETENTION_CHECKS.1);
     cluster[4].start();
-    cluster.run("cluster replace 3 --with 4 --yes");
+    cluster.run("cluster replace 3 --with 4");
     cluster.wait_state("t", 4, &[1, 2, 4]);
     assert_record_survives(&cluster, 4);
     assert_eq!(described(&cluster[4], RETENTION), ("-1".to_owned(), FILE));
     assert_eq!(described(&cluster[4], OFFSETS).0, "99999");
+    wait_reported(&cluster, 4, "(nodes 1, 2, 3: -1; node 4: 604800000)");
+    cluster[3].stop();
+    cluster.run("cluster replace 3 --with 4");
     wait_reported(&cluster, 4, "(nodes 1, 2: -1; node 4: 604800000)");
 
     // The other two are replaced under their own ids.
-    cluster[3].kill();
     for id in [1, 2] {
         cluster[id].stop();
         cluster[id].wipe();
@@ -270,6 +272,42 @@ fn replacements_with_silent_files_keep_what_the_cluster_kept() {
 
     cluster.run("config set log.retention.ms=7d");
     wait_equal("the log start", 1, || cluster.offset("t", -2));
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_shorter_retention_counts_once_every_node_has_restarted_with_it() {
+    for count in [1, 3] {
+        let mut cluster = Cluster::configure(count, None, &[(RETENTION, "-1"), RETENTION_CHECKS]);
+        cluster.revive();
+        cluster.create("t", &[1], &[]);
+        write_month_old_record(&cluster, "t");
+        for id in 1..=count {
+            assert_record_survives(&cluster, 1);
+            cluster[id].stop();
+            cluster[id].set(RETENTION, "86400000");
+            cluster[id].start();
+            if count > 1 {
+                cluster.wait_healthy();
+            }
+        }
+        wait_equal("the log start", 1, || cluster.offset("t", -2));
+    }
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_balancing_setting_in_the_file_of_one_broker_is_not_shown_as_in_force() {
+    const PAUSED: &str = "ringmain.rebalance.paused";
+    const MOVES: &str = "ringmain.rebalance.node.moves.max";
+    let mut cluster = Cluster::configure(2, None, &[]);
+    cluster.dedicate_controllers(1);
+    cluster[1].set(PAUSED, "true");
+    cluster[2].set(MOVES, "7");
+    cluster.revive();
+    cluster[1].wait_log(&[PAUSED, "has no effect"]);
+    let in_force = [PAUSED, MOVES].map(|it| described(&cluster[1], it).0);
+    assert_eq!(in_force, ["false", "7"]);
 }
 
 #[test]

@@ -27,13 +27,17 @@ pub const DEFAULT_REPLICATION_FACTOR: &str = "default.replication.factor";
 pub const DELETE_TOPIC_ENABLE: &str = "delete.topic.enable";
 
 /// The settings that Kafka's active controller reads from its own file when it creates and deletes topics, and the
-/// default leader racks and the mode of automatic moves. Here any node decides those requests, so the controller publishes the settings beside the [`ELECTION_SETTINGS`], where
-/// releases up to 0.3.0 ignore them.
-pub(crate) const CONTROLLER_SETTINGS: [&str; 5] = [
+/// settings of automatic moves. Here any node decides those requests, so the controller publishes the settings beside
+/// the [`ELECTION_SETTINGS`], where releases up to 0.3.0 ignore them.
+pub(crate) const CONTROLLER_SETTINGS: [&str; 9] = [
     DEFAULT_REPLICATION_FACTOR,
     DELETE_TOPIC_ENABLE,
+    rebalance::DISK_PERCENT_MAX,
     rebalance::LEADER_RACKS,
     rebalance::MODE,
+    rebalance::NODE_MOVES_MAX,
+    rebalance::NODE_TIMEOUT,
+    rebalance::PAUSED,
     NUM_PARTITIONS,
 ];
 
@@ -276,7 +280,8 @@ impl MetadataImage {
         applies.then(|| text.trim().to_ascii_lowercase().parse().ok())?
     }
 
-    /// The safest [`ELECTION_SETTINGS`] and retention settings of all nodes' files, which replace each node's own. `None` until a second broker registers.
+    /// The safest [`ELECTION_SETTINGS`] and retention settings of all nodes' files, which replace each node's own. `None`
+    /// until a second broker registers.
     pub fn election_defaults(&self) -> Option<&Overrides> {
         self.election_defaults.as_deref()
     }

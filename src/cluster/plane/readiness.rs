@@ -6,6 +6,7 @@ use ringmain_base::log::warn;
 
 use super::{Action, ControlPlane};
 use crate::image::{DEFAULT_REPLICATION_FACTOR, ELECTION_SETTINGS, NUM_PARTITIONS};
+use crate::settings::balancing_settings_of_controller;
 use crate::store::MetadataFiles;
 use ringmain_base::NodeId;
 use ringmain_base::compact::SortCompact;
@@ -195,6 +196,14 @@ impl<F: MetadataFiles> ControlPlane<F> {
                 warn!(
                     "`{name}` is {own} in this node's configuration, but the cluster's value {cluster} is in force; \
                      the safest value of all files counts, so upgrade and restart the other nodes with the same one"
+                );
+            }
+        }
+        for &name in balancing_settings_of_controller(image, defaults) {
+            if file.contains_key(name) && cluster.value(name) != own.value(name) {
+                warn!(
+                    "`{name}` in this node's configuration has no effect, because the active controller's file counts \
+                     for all nodes; give all files the same value, or use `ringmain config set`"
                 );
             }
         }

@@ -5,7 +5,7 @@ pub mod differences;
 
 use crate::controller::retention_files::unreported_brokers;
 use crate::image::{ELECTION_SETTINGS, MetadataImage, Overrides};
-use ringmain_config::levels::NodeKind;
+use ringmain_config::levels::{BALANCING_SETTINGS, NodeKind};
 use ringmain_config::rebalance::{LEADER_RACKS, MODE};
 use ringmain_config::retention::{MAX_LAG, MIN_LAG, RETENTION_SETTINGS, RetentionSetting};
 use ringmain_config::{BrokerConfig, BrokerSettings};
@@ -29,7 +29,8 @@ pub fn layers_in_force(image: &MetadataImage, file: &BrokerConfig) -> BrokerSett
     let Some(common) = image.election_defaults() else {
         return settings;
     };
-    for name in ELECTION_SETTINGS.into_iter().chain([LEADER_RACKS, MODE]) {
+    let of_controller = balancing_settings_of_controller(image, common);
+    for &name in ELECTION_SETTINGS.iter().chain(of_controller) {
         match common.get(name) {
             Some(text) => (settings.static_entries).insert(name.to_owned(), text.clone()),
             None => settings.static_entries.remove(name),
@@ -65,6 +66,18 @@ pub fn layers_in_force(image: &MetadataImage, file: &BrokerConfig) -> BrokerSett
     }
     fit_compaction_lags(&mut settings);
     settings
+}
+
+/// The settings of automatic moves for which the controller's file replaces this node's. A controller of release 0.5.0
+/// publishes only two of them.
+pub(crate) fn balancing_settings_of_controller(
+    image: &MetadataImage,
+    common: &Overrides,
+) -> &'static [&'static str] {
+    match unreported_brokers(image, common).next() {
+        Some(_) => &[LEADER_RACKS, MODE],
+        None => &BALANCING_SETTINGS,
+    }
 }
 
 /// A stored per-broker value overrides the cluster default on all nodes, if it keeps more.

@@ -28,7 +28,7 @@ fn chain(described: &DescribedSetting) -> Vec<String> {
 #[test]
 fn every_topic_setting_is_described_with_value_source_type_and_text() {
     let described = describe_topic(&BrokerSettings::default(), &Entries::new(), None);
-    assert_eq!(described.len(), 40);
+    assert_eq!(described.len(), 41);
     for setting in described {
         assert!(setting.value.is_some(), "{}", setting.name);
         assert_eq!(setting.source, Source::Default, "{}", setting.name);

@@ -1,4 +1,5 @@
-//! The JAAS file that the JVM's options name, or that is mounted for Bitnami's image. Its entries become the `sasl.jaas.config` of the listeners that have none.
+//! The JAAS file that the JVM's options name, or that is mounted for Bitnami's image. Its entries become the
+//! `sasl.jaas.config` of the listeners that have none.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

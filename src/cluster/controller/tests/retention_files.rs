@@ -214,6 +214,15 @@ fn a_stored_per_broker_value_without_effect_is_reported_and_not_in_force() {
 }
 
 #[test]
+fn the_controllers_file_counts_for_automatic_moves_once_it_publishes_those_settings() {
+    use ringmain_config::rebalance::PAUSED;
+    let is_paused =
+        |cluster: &Cluster| layers(cluster, 1, &format!("{PAUSED}=true")).is_explicit(PAUSED);
+    assert!(is_paused(&Cluster::new(&[1, 2, 3])));
+    assert!(!is_paused(&cluster_of([""; 3])));
+}
+
+#[test]
 fn stored_files_are_read_and_written_alike() {
     let stored = include_str!("../../../../tests/fixtures/retention-files-entries.json");
     let mut cluster = Cluster::new(&[1, 2, 3]);

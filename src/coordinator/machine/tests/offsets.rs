@@ -250,6 +250,33 @@ fn offsets_expire_when_unused_for_the_retention_time() {
 }
 
 #[test]
+fn offsets_expire_by_the_clusters_retention_time_instead_of_the_nodes() {
+    const CLUSTER_MS: i64 = 5_000_000;
+    struct OfCluster;
+    impl GroupConfigs for OfCluster {
+        fn settings(&self, _: &str) -> Option<GroupSettings> {
+            None
+        }
+
+        fn assignment_interval(&self, _: &str, _: GroupKind) -> Duration {
+            Duration::ZERO
+        }
+
+        fn offsets_retention_ms(&self) -> Option<i64> {
+            Some(CLUSTER_MS)
+        }
+    }
+    let mut scene = Scene::new();
+    scene.machine.set_configs(Rc::new(OfCluster));
+    scene.send(commit(-1, "", vec![to_commit("t", 0, 1, "")]));
+    scene.now.0 += CLUSTER_MS - 1;
+    assert_eq!(scene.handle(Event::ExpireOffsets), Decision::default());
+    scene.now.0 += 1;
+    scene.handle(Event::ExpireOffsets);
+    assert_eq!(scene.machine.group_count(), 0);
+}
+
+#[test]
 fn a_client_may_say_how_long_to_keep_its_offsets() {
     let mut scene = Scene::new();
     scene.send(Request::CommitOffsets(CommitRequest {
