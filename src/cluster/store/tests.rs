@@ -173,7 +173,7 @@ fn acknowledged_records_survive_a_crash_at_any_operation() {
 
 /// The first process dies at once. A later one appends a batch, and then the power fails and keeps nothing unflushed.
 #[track_caller]
-fn assert_caught(flaw: Faults) {
+fn assert_caught(violation: &str, flaw: Faults) {
     let run = |faults| {
         let faults = Faults {
             loses_all_unflushed: true,
@@ -182,23 +182,30 @@ fn assert_caught(flaw: Faults) {
         crash_and_recover(0, 1, &faults)
     };
     run(Faults::default()).unwrap();
-    run(flaw).expect_err("the missing flush goes unnoticed");
+    let error = run(flaw).expect_err("the missing flush goes unnoticed");
+    assert!(error.contains(violation), "{error}");
 }
 
 #[test]
 fn without_the_flush_of_files_acknowledged_records_are_lost() {
-    assert_caught(Faults {
-        loses_data_syncs: true,
-        ..Faults::default()
-    });
+    assert_caught(
+        "the file ends within a header",
+        Faults {
+            loses_data_syncs: true,
+            ..Faults::default()
+        },
+    );
 }
 
 #[test]
 fn without_the_flush_of_directories_acknowledged_records_are_lost() {
-    assert_caught(Faults {
-        loses_dir_syncs: true,
-        ..Faults::default()
-    });
+    assert_caught(
+        "what was appended after the recovery did not stay",
+        Faults {
+            loses_dir_syncs: true,
+            ..Faults::default()
+        },
+    );
 }
 
 /// Prepares a snapshot followed by a log of `batches` batches. Returns the image and the positions of the log's frames.

@@ -209,10 +209,11 @@ fn apply_flaw(flaw: Option<Flaw>, setup: &mut PartitionSetup) {
         .as_mut()
         .and_then(|it| it.snapshot.as_mut());
     match (flaw, snapshot) {
+        // The entries from before the last truncation get its count, which begins at bit 40.
         (Some(Flaw::OldEntriesCount), _) => setup
             .logged
             .iter_mut()
-            .for_each(|entry| entry.place.ownership = u64::MAX),
+            .for_each(|entry| entry.place.ownership += 1 << 40),
         (Some(Flaw::OldCheckpointCounts), Some((_, bytes))) if bytes.starts_with(b"RMTR") => {
             bytes[4] = 0xff
         }

@@ -12,6 +12,10 @@ use ringmain_io::sim_executor::SimExecutor;
 
 const PARTITIONS: usize = 2;
 const CORES: usize = 2;
+/// The startup finds less than the last checkpoint or the commit log has promised.
+const UNREADABLE: &str = "were acknowledged and are not all readable";
+/// The startup succeeds with a shorter log.
+const LOST: &str = "records are lost";
 
 /// One run of a scenario.
 #[derive(Debug, Clone, Copy)]
@@ -61,7 +65,7 @@ impl Run {
         let (_, checked) = self.live(disk, async |node| {
             let ends = ends(node);
             if ends != *acknowledged {
-                return Err(format!("records are lost: {ends:?} of {acknowledged:?}"));
+                return Err(format!("{LOST}: {ends:?} of {acknowledged:?}"));
             }
             for held in &node.partitions {
                 held.check().await?;
@@ -123,7 +127,7 @@ fn crash_after_a_direct_append(run: Run) -> Result<(), String> {
 #[test]
 fn flushes_that_lie_are_caught() {
     let lie = SimDisk::lie_about_flushes;
-    assert_caught(Run { lie, ..CORRECT }, "records are lost", |run| {
+    assert_caught(Run { lie, ..CORRECT }, LOST, |run| {
         run.write_and_recover(async |node| append_to_commit_log(&node.partitions[0]).await)
     });
 }
@@ -131,22 +135,26 @@ fn flushes_that_lie_are_caught() {
 #[test]
 fn flushes_that_begin_before_their_writes_completed_are_caught() {
     let lie = SimDisk::complete_writes_early;
-    assert_caught(Run { lie, ..CORRECT }, "", crash_after_a_direct_append);
+    assert_caught(Run { lie, ..CORRECT }, LOST, crash_after_a_direct_append);
 }
 
 #[test]
 fn direct_appends_that_were_not_flushed_are_caught() {
     let flawed = with(Flaw::DirectWithoutFlush);
-    assert_caught(flawed, "", crash_after_a_direct_append);
+    assert_caught(flawed, LOST, crash_after_a_direct_append);
 }
 
 #[test]
 fn direct_appends_without_their_pending_bytes_are_caught() {
-    assert_caught(with(Flaw::DirectWithoutPending), "", |run| {
+    let violation = "batch length 0 is impossible";
+    assert_caught(with(Flaw::DirectWithoutPending), violation, |run| {
         run.write_and_recover(async |node| {
-            append_to_commit_log(&node.partitions[0]).await;
-            append_directly(&node.partitions[0]).await;
-            // After this, a startup no longer takes the first batch from the commit log.
+            // The next write rewrites the last block, which hides the flaw if the small batch lies there.
+            for _ in 0..10 {
+                append_to_commit_log(&node.partitions[0]).await;
+                append_directly(&node.partitions[0]).await;
+            }
+            // After this, a startup no longer takes the small batches from the commit log.
             node.checkpoint(0).await.unwrap();
         })
     });
@@ -154,7 +162,7 @@ fn direct_appends_without_their_pending_bytes_are_caught() {
 
 #[test]
 fn a_move_that_no_checkpoint_announced_is_caught() {
-    assert_caught(with(Flaw::UnannouncedCoreMove), "records are lost", |run| {
+    assert_caught(with(Flaw::UnannouncedCoreMove), LOST, |run| {
         run.write_and_recover(async |node| {
             node.move_partitions(&[&node.partitions[0]], 1).await;
             append_to_commit_log(&node.partitions[0]).await;
@@ -164,7 +172,7 @@ fn a_move_that_no_checkpoint_announced_is_caught() {
 
 #[test]
 fn a_commit_file_that_is_used_again_too_early_is_caught() {
-    assert_caught(with(Flaw::ReleasedTooEarly), "", |run| {
+    assert_caught(with(Flaw::ReleasedTooEarly), UNREADABLE, |run| {
         run.write_and_recover(async |node| {
             let [quiet, busy] = [0, 1].map(|it| &node.partitions[it]);
             node.move_partitions(&[busy], 0).await;
@@ -179,7 +187,7 @@ fn a_commit_file_that_is_used_again_too_early_is_caught() {
 
 #[test]
 fn a_write_back_that_was_not_flushed_is_caught() {
-    assert_caught(with(Flaw::WriteBackWithoutFlush), "", |run| {
+    assert_caught(with(Flaw::WriteBackWithoutFlush), UNREADABLE, |run| {
         run.write_and_recover(async |node| {
             load(node, 40).await;
             assert_ne!(usage(node).spans, 0);
@@ -193,7 +201,7 @@ fn a_write_back_that_was_not_flushed_is_caught() {
 /// The power fails at each operation of the startup that replaces the commit log.
 #[test]
 fn wal_only_batches_that_are_not_spilled_are_caught() {
-    assert_caught(with(Flaw::WalOnlyNotSpilled), "", |run| {
+    assert_caught(with(Flaw::WalOnlyNotSpilled), UNREADABLE, |run| {
         let script = async |node: &Node| append_to_commit_log(&node.partitions[0]).await;
         let (written, acknowledged) = run.write(script);
         let mut operation = 1;

@@ -360,11 +360,17 @@ fn trusting_pre_truncation_state_is_detected() {
         (Flaw::OldEntriesCount, false),
         (Flaw::OldCheckpointCounts, true),
     ];
+    let mut missed = Vec::new();
     for (flaw, checkpoints) in rows {
         for seed in 0..sized(3, 50) {
             truncate_and_crash(seed, checkpoints, None).unwrap();
             let flawed = truncate_and_crash(seed, checkpoints, Some(flaw));
-            assert!(flawed.is_err(), "{flaw:?} goes unnoticed with seed {seed}");
+            let flawed = flawed.map_err(|error| error.to_string());
+            // The startup expects the log to end where it did before the last truncation.
+            if !(flawed.as_ref()).is_err_and(|it| it.contains("below offset 4 were acknowledged")) {
+                missed.push(format!("{flaw:?}, seed {seed}: {flawed:?}"));
+            }
         }
     }
+    assert!(missed.is_empty(), "{missed:#?}");
 }
