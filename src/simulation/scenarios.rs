@@ -413,6 +413,23 @@ fn waiting_consumers_learn_of_deleted_records() {
 }
 
 #[test]
+fn a_consumer_that_waits_on_a_follower_learns_that_the_leader_has_deleted_its_position() {
+    let script = Script::start(plan(2, 2, Delete));
+    let producer = script.ledger.new_producer();
+    // The open transaction keeps the consumers waiting below the log end.
+    let end = script.commit(Batch {
+        producer,
+        sequence: 0,
+        transaction: Some(script.ledger.begin(None, producer, false)),
+        ..script.record()
+    });
+    script.run_until("the replicas converge", || script.has_converged(script.key));
+    assert_eq!(script.send_and_wait(Request::DeleteRecords(end)), Ok(end));
+    assert!(script.send_marker(script.marker(producer, Abort)));
+    script.finish();
+}
+
+#[test]
 #[ignore = "gate"]
 fn the_invariants_catch_broken_rules_of_the_high_watermark() {
     assert_caught(

@@ -189,12 +189,18 @@ impl<D: Disk> Partition<D> {
                 ..
             } if self.skips_uploaded() => self.await_restart(self.log_end(), source.dropped_below),
             FetchOutcome::Matched { watermarks, source } => {
+                let mut has_deleted = false;
                 let expired_below = self.with_following(|following| {
                     following.restart = None;
+                    has_deleted = following.leader_log_start < watermarks.log_start;
                     following.leader_log_start = watermarks.log_start;
                     following.leader_high_watermark = watermarks.high_watermark;
                     following.producers_expired_below
                 });
+                // A consumer that waits below the leader's log start is now refused.
+                if has_deleted {
+                    self.notify_consumers();
+                }
                 if let Some(source) = source {
                     // To free a full disk, the follower must know that its uploaded records are committed.
                     if self.tier().is_some() && self.log.refuses_appends() {
