@@ -150,9 +150,6 @@ impl Load {
                     .iter()
                     .map(|it| (*it, world.history(*it).log_start))
                     .collect();
-                let was_damaged = positions
-                    .iter()
-                    .any(|it| world.may_serve_damage(node, it.0, it.1));
                 connection
                     .send(FETCH_VERSION, &fetch_request(&positions))
                     .await?;
@@ -168,7 +165,7 @@ impl Load {
                             .iter()
                             .find(is_asked)
                             .expect("a requested partition");
-                        let _ = world.check_fetched((node, key), from, was_damaged, partition);
+                        let _ = world.check_fetched((node, key), from, partition);
                     }
                 }
                 let broker = world.broker(node).filter(|it| it.is_serving.get());
@@ -229,7 +226,6 @@ impl Load {
             };
             let exchange = async |connection: &mut Connection| -> Outcome<()> {
                 let from = world.history(key).log_start;
-                let was_damaged = world.may_serve_damage(node, key, from);
                 let (fetches, batch) = (1 + world.below(4), world.random_batch());
                 for _ in 0..fetches {
                     connection
@@ -252,7 +248,7 @@ impl Load {
                 for _ in 0..fetches {
                     let response = connection.receive::<FetchRequest>(FETCH_VERSION).await?;
                     for partition in response.responses.iter().flat_map(|it| &it.partitions) {
-                        let _ = world.check_fetched((node, key), from, was_damaged, partition);
+                        let _ = world.check_fetched((node, key), from, partition);
                     }
                 }
                 world.receive_ack(connection, sent).await??;

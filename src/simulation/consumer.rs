@@ -145,13 +145,11 @@ impl Consumer {
         for topic in &mut request.topics {
             topic.partitions[0].current_leader_epoch = leader_epoch;
         }
-        let was_damaged = world.may_serve_damage(node, key, from);
         let response = self.client.call(node, FETCH_VERSION, &request).await?;
         check(response.error_code)?;
         let mut records = Vec::new();
         for partition in response.responses.iter().flat_map(|it| &it.partitions) {
-            (records, self.position) =
-                world.check_fetched((node, key), from, was_damaged, partition)?;
+            (records, self.position) = world.check_fetched((node, key), from, partition)?;
             world.check_none_skipped(key, from..self.position, &records);
             if self.position > from {
                 let last = records

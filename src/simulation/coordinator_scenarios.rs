@@ -239,6 +239,8 @@ fn join(cluster: &Cluster) -> bool {
 fn lose_a_generation_with_its_coordinator() {
     let cluster = start(1);
     assert!(commit_offset(&cluster));
+    // With the flaw, the followers may still lack that offset.
+    cluster.run_for(500);
     lose_leader(&cluster, OFFSETS_TOPIC, || _ = join(&cluster));
     cluster.check_convergence();
     assert!(join(&cluster));
@@ -286,6 +288,8 @@ fn open_a_transaction_without_markers(cluster: &Cluster) -> impl FnOnce() {
         producer.client.request_leader(key, request).await.unwrap();
         (producer, number)
     });
+    // With a flaw, the coordinator's followers may not know of the transaction yet.
+    cluster.run_for(200);
     cluster.hold(MARKERS);
     move || {
         let world = Rc::clone(cluster);

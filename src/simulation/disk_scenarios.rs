@@ -6,7 +6,6 @@ use super::disks::FIRST;
 use super::plan::Cleanup::Never;
 use super::plan::Plan;
 use super::producer::{Library, Producer};
-use super::records::Batch;
 use super::requests::{Acks, Request};
 use super::script::{Script, assert_caught, plan};
 use super::topics::CHANGING;

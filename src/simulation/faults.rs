@@ -4,16 +4,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_lite::future::block_on;
-use kafka_protocol::messages::IncrementalAlterConfigsRequest;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
 
 use super::broker::Broker;
 use super::network::Kind;
 use super::requests::{Acks, Request};
 use super::settings::SESSION_TIMEOUT;
-use super::wire::{Client, text};
+use super::wire::Client;
 use super::world::{CLIENTS, Stop, World};
 use ringmain_base::NodeId;
 use ringmain_cluster::store::sim::Faults;
@@ -330,35 +326,23 @@ impl Injector {
 
     /// Sets or deletes a setting of the topic, or a default of all brokers.
     fn change_settings(&mut self, key: PartitionKey, node: NodeId) {
-        const TOPIC: i8 = 2;
-        const BROKER: i8 = 4;
         let world = Rc::clone(&self.world);
-        let (kind, name, value) = world.pick(&[
-            (TOPIC, "compression.type", "lz4"),
-            (TOPIC, "compression.type", "zstd"),
-            (TOPIC, "leader.replication.throttled.replicas", "*"),
-            (TOPIC, "follower.replication.throttled.replicas", "*"),
-            (BROKER, "leader.replication.throttled.rate", "20000"),
-            (BROKER, "follower.replication.throttled.rate", "20000"),
-            (BROKER, "message.max.bytes", "500000"),
-            (BROKER, "max.connections", "500"),
+        let (is_of_topic, name, value) = world.pick(&[
+            (true, "compression.type", "lz4"),
+            (true, "compression.type", "zstd"),
+            (true, "leader.replication.throttled.replicas", "*"),
+            (true, "follower.replication.throttled.replicas", "*"),
+            (false, "leader.replication.throttled.rate", "20000"),
+            (false, "follower.replication.throttled.rate", "20000"),
+            (false, "message.max.bytes", "500000"),
+            (false, "max.connections", "500"),
         ]);
-        let change = AlterableConfig::default()
-            .with_name(text(name))
-            .with_value(Some(text(value)))
-            .with_config_operation(world.percent(30).into());
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(kind)
-            .with_resource_name(text(&if kind == TOPIC {
-                world.topic_name(key)
-            } else {
-                String::new()
-            }))
-            .with_configs(vec![change]);
-        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let value = (!world.percent(30)).then_some(value);
+        let topic = is_of_topic.then(|| world.topic_name(key));
         self.world.clients.spawn(async move {
-            let response = Client::new(&world).call(node, 1, &request).await;
-            if response.is_ok_and(|it| it.responses[0].error_code == 0) {
+            let mut client = Client::new(&world);
+            let changed = client.change_setting(node, topic.as_deref(), name, value);
+            if changed.await.is_ok() {
                 world.trace.count(node, "changed setting");
             }
         });

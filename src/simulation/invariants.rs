@@ -367,11 +367,6 @@ impl World {
                 .any(|it| it.lacks_file.get() || it.is_salvaged.get() || it.is_restored.get())
     }
 
-    /// Whether the operator has removed a file on any node. Consumers pass its gap.
-    fn lacks_any_file(&self) -> bool {
-        (self.plan.nodes()).any(|it| self.machine(it).lacks_file.get())
-    }
-
     /// A reader that has seen no epoch above `read_epoch` must not skip the records of a later one, which have taken
     /// the offsets of lost records.
     pub fn check_resumed_after_loss(
@@ -388,7 +383,7 @@ impl World {
             .committed_at(before)
             .filter(|it| it.epoch > read_epoch);
         assert!(
-            !is_current || !is_readable || self.lacks_any_file() || skipped.is_none(),
+            !is_current || !is_readable || skipped.is_none(),
             "a group's offset skips {skipped:?}"
         );
     }
@@ -400,8 +395,7 @@ impl World {
         offsets: Range<Offset>,
         records: &[Record],
     ) {
-        let is_dense = matches!(self.history(key).cleanup, Cleanup::Never | Cleanup::Delete)
-            && !self.lacks_any_file();
+        let is_dense = matches!(self.history(key).cleanup, Cleanup::Never | Cleanup::Delete);
         assert!(
             !is_dense
                 || records

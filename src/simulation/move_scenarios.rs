@@ -97,7 +97,11 @@ fn crash_after_a_core_move() {
 #[ignore = "gate"]
 fn a_startup_finds_the_records_that_a_replica_logged_on_another_core() {
     crash_after_a_core_move();
-    assert_caught(Flaw::MoveWithoutCheckpoint, "", crash_after_a_core_move);
+    assert_caught(
+        Flaw::MoveWithoutCheckpoint,
+        "an electable replica lacks committed records",
+        crash_after_a_core_move,
+    );
 }
 
 fn crash_after_a_disk_move() {
@@ -128,7 +132,11 @@ fn crash_after_a_disk_move() {
 #[ignore = "gate"]
 fn a_replica_has_its_folder_when_it_takes_appends_on_another_disk() {
     crash_after_a_disk_move();
-    assert_caught(Flaw::HandoverWithoutInstall, "", crash_after_a_disk_move);
+    assert_caught(
+        Flaw::HandoverWithoutInstall,
+        "takes an intact replica for damaged",
+        crash_after_a_disk_move,
+    );
 }
 
 fn move_a_new_replica_to_a_core_that_is_behind() {
@@ -215,7 +223,8 @@ fn move_a_connection_with_pipelined_requests() {
         let end = script.replica(1).log_end().plus(10);
         assert_eq!(
             script.send_and_wait(Request::Pipeline(vec![script.record(); 10], 10)),
-            Ok(end)
+            Ok(end),
+            "a response is missing"
         );
     }
     script.finish();
@@ -227,7 +236,7 @@ fn a_connection_moves_with_the_requests_that_were_read_ahead() {
     scenario();
     assert_caught(
         Flaw::MoveWithoutReadAhead,
-        "responses are out of order",
+        "a response is missing",
         scenario,
     );
 }

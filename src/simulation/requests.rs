@@ -8,8 +8,13 @@ use kafka_protocol::messages::delete_records_request::{
 };
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{DeleteRecordsRequest, FetchRequest, ProduceRequest};
+use kafka_protocol::messages::{
+    DeleteRecordsRequest, FetchRequest, IncrementalAlterConfigsRequest, ProduceRequest,
+};
 
 use super::invariants::Placement;
 use super::records::{Batch, Content, Record, decode, whole_batches};
@@ -163,18 +168,14 @@ impl World {
     }
 
     /// Checks what a read_committed consumer at `from` has got. Returns its records, including those that it skips, and
-    /// its next offset. `was_damaged` is [`Self::may_serve_damage`] before the request.
+    /// its next offset.
     pub fn check_fetched(
         &self,
         (node, key): (NodeId, PartitionKey),
         from: Offset,
-        was_damaged: bool,
         partition: &PartitionData,
     ) -> Outcome<(Vec<Record>, Offset)> {
         check(partition.error_code)?;
-        if was_damaged || self.may_serve_damage(node, key, from) {
-            return Err(ResponseError::CorruptMessage);
-        }
         let batches = partition.records.clone().unwrap_or_default();
         let (mut records, end) = decode(whole_batches(batches));
         // As a consumer does, this takes the first abort marker for the end of a transaction.
@@ -197,14 +198,6 @@ impl World {
         records.retain(|record| record.offset >= from);
         self.check_consumed(node, key, &records, &aborted);
         Ok((records, end.max(from)))
-    }
-
-    /// Whether a consumer at `from` may see a bad CRC.
-    pub fn may_serve_damage(&self, node: NodeId, key: PartitionKey, from: Offset) -> bool {
-        self.has_damaged_segment(node, key)
-            && self
-                .replica(node, key)
-                .is_none_or(|it| !it.log().has_gaps() && from >= it.log_start())
     }
 }
 
@@ -294,17 +287,12 @@ impl Client {
         };
         let from = from.max(remote().map_or(from, |it| it.start));
         let is_remote = || remote().is_some_and(|it| it.contains(&from));
-        let (was_remote, was_damaged) = (is_remote(), world.may_serve_damage(node, key, from));
+        let was_remote = is_remote();
         let response = self
             .call(node, FETCH_VERSION, &fetch_request(&[(key, from)]))
             .await?;
         check(response.error_code)?;
-        let fetched = world.check_fetched(
-            (node, key),
-            from,
-            was_damaged,
-            &response.responses[0].partitions[0],
-        );
+        let fetched = world.check_fetched((node, key), from, &response.responses[0].partitions[0]);
         assert!(
             !(was_remote && is_remote() && fetched == Err(ResponseError::OffsetOutOfRange)),
             "a consumer of remote records is reset"
@@ -341,5 +329,27 @@ impl Client {
         check(partition.error_code)?;
         self.world.trace.count(node, "DeleteRecords");
         Ok(Offset(partition.low_watermark))
+    }
+
+    /// Changes a setting of the topic, or else the default of all brokers. Without a value, it deletes the setting.
+    pub async fn change_setting(
+        &mut self,
+        node: NodeId,
+        topic: Option<&str>,
+        name: &str,
+        value: Option<&str>,
+    ) -> Outcome<()> {
+        const TOPIC: i8 = 2;
+        const BROKER: i8 = 4;
+        let change = AlterableConfig::default()
+            .with_name(text(name))
+            .with_value(value.map(text))
+            .with_config_operation(value.is_none().into());
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(topic.map_or(BROKER, |_| TOPIC))
+            .with_resource_name(text(topic.unwrap_or_default()))
+            .with_configs(vec![change]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        check(self.call(node, 1, &request).await?.responses[0].error_code)
     }
 }

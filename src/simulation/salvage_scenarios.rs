@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use futures_lite::future::block_on;
+use kafka_protocol::error::ResponseError::KafkaStorageError;
 
 use super::broker::DATA_DIR;
 use super::clients::Load;
@@ -16,10 +17,12 @@ use super::records::{Batch, read};
 use super::requests::{Acks, Request};
 use super::script::{Script, plan};
 use super::seeds::run_seeds;
-use super::world::{Cluster, Stop, World};
+use super::wire::Client;
+use super::world::{CLIENTS, Cluster, Stop, World};
 use ringmain_base::placement::shard_of;
 use ringmain_base::testing::sized;
 use ringmain_base::{LeaderEpoch, NodeId, Offset, PartitionKey, TimestampMs};
+use ringmain_config::lost_offsets::{LOST_OFFSETS, LostOffsets};
 use ringmain_engine::partition::producers::snapshot_transactions;
 use ringmain_engine::partition::state::Isolation;
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
@@ -342,6 +345,28 @@ impl Script {
         });
     }
 
+    /// Accepts the loss of all offsets below `end`, as `ringmain topic accept-loss` does.
+    fn accept_loss(&self, end: Offset) {
+        let lost = LostOffsets {
+            partition: self.key.partition,
+            offsets: Offset::ZERO..end,
+        };
+        let (mut client, topic) = (Client::new(self), self.topic_name(self.key));
+        let changed = self.block_on(CLIENTS, async move {
+            let value = lost.to_string();
+            (client.change_setting(NodeId(4), Some(&topic), LOST_OFFSETS, Some(&value))).await
+        });
+        assert_eq!(changed, Ok(()));
+    }
+
+    /// Leaves the replicas time to ask each other for the first segment. A consumer must still get an error there.
+    #[track_caller]
+    fn assert_consumers_wait(&self, duration_ms: u64) {
+        self.run_for(duration_ms);
+        let response = self.send_and_wait(Request::Consume(Offset::ZERO));
+        assert_eq!(response, Err(KafkaStorageError));
+    }
+
     fn gaps_of(&self, node: i32) -> Option<Vec<Range<Offset>>> {
         Some(self.broker(NodeId(node))?.replica(self.key)?.log().gaps())
     }
@@ -353,6 +378,10 @@ fn a_gap_that_all_replicas_have_is_skipped_and_copied_without_a_rebuild() {
     let script = Script::with_segments();
     let ends = [1, 2, 3].map(|node| script.remove_segment(node, 0));
     script.notice_gap(1);
+    script.assert_consumers_wait(20_000);
+    script.accept_loss(Offset(1));
+    script.assert_consumers_wait(1_000);
+    script.accept_loss(ends.into_iter().max().unwrap());
     script.run_until("a consumer passes the gap", || {
         script.run_for(200);
         script
@@ -391,16 +420,10 @@ fn a_gap_is_not_skipped_while_an_absent_replica_may_have_its_records() {
     let script = Script::with_segments();
     script.power_off(3);
     script.wait_for(1, &[1, 2]);
-    for node in [2, 1] {
-        script.remove_segment(node, 0);
-    }
+    let ends = [2, 1].map(|node| script.remove_segment(node, 0));
     script.notice_gap(1);
-    script.run_for(20_000);
-    assert!(
-        script
-            .send_and_wait(Request::Consume(Offset::ZERO))
-            .is_err()
-    );
+    script.accept_loss(ends[0].max(ends[1]));
+    script.assert_consumers_wait(20_000);
     let leader = script.replica(1);
     let found = script.block_on(NodeId(1), async move {
         let found = leader.find_offset(0, 7, LeaderEpoch::UNKNOWN, Isolation::HighWatermark);

@@ -118,6 +118,11 @@ impl ShareMember {
         }
     }
 
+    /// The next poll is then a fetch that acknowledges nothing.
+    pub fn forget_delivery(&mut self) {
+        self.delivery = None;
+    }
+
     pub async fn heartbeat(&mut self) {
         let request = ShareGroupHeartbeatRequest::default()
             .with_group_id(text(GROUP))
@@ -152,7 +157,6 @@ impl ShareMember {
             world.history(self.key).accepted.extend(delivery.accepted());
         }
         let types = delivery.as_ref().map_or(&[][..], |it| &it.types);
-        let was_damaged = self.may_get_damage(node);
         let (partition, lock_ms) = match delivery.is_some() && world.percent(50) {
             true => (self.acknowledge((node, epoch), types).await?, 0),
             false => self.fetch((node, epoch), types).await?,
@@ -166,8 +170,7 @@ impl ShareMember {
             }
         }
         check(partition.error_code)?;
-        let is_damaged = was_damaged || self.may_get_damage(node);
-        let types = self.process(&partition, asked_at, is_damaged);
+        let types = self.process(&partition, asked_at);
         self.delivery = (!types.is_empty()).then(|| Delivery {
             types,
             held: world.clock.now()..asked_at + Duration::from_millis(lock_ms as u64),
@@ -242,16 +245,10 @@ impl ShareMember {
         Ok(PartitionData::default().with_acknowledge_error_code(code))
     }
 
-    /// Checks the acquired records, and decides on each offset. Batches that may have a bad CRC are released.
-    fn process(
-        &self,
-        data: &PartitionData,
-        asked_at: Duration,
-        is_damaged: bool,
-    ) -> Vec<(i64, i8)> {
+    /// Checks the acquired records, and decides on each offset.
+    fn process(&self, data: &PartitionData, asked_at: Duration) -> Vec<(i64, i8)> {
         let world = &self.client.world;
-        let batches = data.records.clone().filter(|_| !is_damaged);
-        let (records, _) = decode(batches.unwrap_or_default());
+        let (records, _) = decode(data.records.clone().unwrap_or_default());
         let decide = |offset: i64| {
             let confirmed_at = self.seen.confirmed.borrow().get(&offset).copied();
             assert!(
@@ -259,7 +256,7 @@ impl ShareMember {
                 "{offset} is delivered after its confirmation"
             );
             let Some(record) = records.iter().find(|it| it.offset.0 == offset) else {
-                return (offset, if is_damaged { RELEASE } else { GAP });
+                return (offset, GAP);
             };
             assert_eq!(
                 Some(*record),
@@ -297,10 +294,6 @@ impl ShareMember {
         }
         let confirmed = delivery.accepted().map(|it| (it, world.clock.now()));
         self.seen.confirmed.borrow_mut().extend(confirmed);
-    }
-
-    fn may_get_damage(&self, node: NodeId) -> bool {
-        (self.client.world).may_serve_damage(node, self.key, Offset(i64::MAX))
     }
 
     fn core_on(&self, node: NodeId) -> Option<ShardId> {

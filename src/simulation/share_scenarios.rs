@@ -127,6 +127,8 @@ fn depose_a_leader() {
             "the successor delivers nothing"
         );
     }
+    // An acknowledgement would wait for the coordinator until the member gives up its session.
+    stale.forget_delivery();
     for _ in 0..4 {
         stale = poll(stale, node);
     }

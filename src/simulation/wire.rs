@@ -89,7 +89,7 @@ impl Connection {
         assert_eq!(
             header.unwrap().correlation_id,
             self.received_count,
-            "responses are out of order"
+            "a response is missing or out of order"
         );
         self.received_count += 1;
         let response = R::Response::decode(&mut frame, version).expect("a valid response");
