@@ -249,7 +249,11 @@ impl Lane {
                 Ok(()) => self.grant_next(Deposit(self)).await,
                 Err(wait) => {
                     self.report_wait(wait, rate);
+                    let due_at = monotonic_now() + wait;
                     executor::sleep(wait).await;
+                    // A busy core wakes late, and the copies wait for that time too.
+                    let late = monotonic_now().saturating_sub(due_at);
+                    (self.held_for).update(|(since, waited)| (since, waited + late));
                 }
             }
         }
