@@ -263,6 +263,7 @@ mod tests {
         response["disks"][0]["reserved_bytes"] = json!(0);
         response["disks"][0]["append_reserve_bytes"] = json!(0);
         response["disks"][0]["released_bytes"] = json!(0);
+        response["disks"][0]["device"] = Value::Null;
         response["cluster"]["balancing"] = Value::Null;
         response["cluster"]["short_internal_topics"] = json!([]);
         response["cluster"]["differing_settings"] = json!([]);

@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use kafka_protocol::messages::FetchRequest;
 use serde_json::Value;
 
 use crate::support::batch::{Batch, Record};
 use crate::support::calls::{
-    create_topic, create_topic_with, fetch, fetch_all, init_producer_id, produce_ok,
+    FETCH_BY_NAME, create_topic, create_topic_with, fetch_all, fetch_request, init_producer_id,
+    produce_ok,
 };
-use crate::support::wire::Wire;
+use crate::support::wire::{Wire, decode_response};
 use crate::support::{Broker, Settings, broker_binary, eventually, lacks_own_process, temp_dir};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -602,7 +604,11 @@ fn read_all(wire: &mut Wire) -> Result<Vec<Vec<u8>>, String> {
 fn read_topic(wire: &mut Wire, topic: &str) -> Result<Vec<u8>, String> {
     let (mut all, mut offset) = (Vec::new(), 0);
     loop {
-        let answer = fetch(wire, topic, 0, offset);
+        // A large response ends its connection at a damaged batch.
+        let id = wire.send(FETCH_BY_NAME, &fetch_request(topic, 0, offset));
+        let frame = (wire.read_frame()).map_err(|error| format!("{topic} at {offset}: {error}"))?;
+        let mut response = decode_response::<FetchRequest>(FETCH_BY_NAME, id, frame);
+        let answer = response.responses.swap_remove(0).partitions.swap_remove(0);
         if answer.error_code != 0 {
             return Err(format!("{topic} at {offset}: error {}", answer.error_code));
         }

@@ -535,8 +535,10 @@ fn the_settings_of_groups_have_their_effect() {
         wire.call(9, &long).error_code,
         code::INVALID_SESSION_TIMEOUT
     );
+    // The group is empty only until the next expiry removes it.
     wait_until("the member's session ends", || {
-        describe(&mut wire, 5, "g").group_state == text("Empty")
+        let state = describe(&mut wire, 5, "g").group_state;
+        [text("Empty"), text("Dead")].contains(&state)
     });
 
     let metadata = commit(&mut wire, "h", (-1, ""), &topic, (0, 1));

@@ -17,6 +17,7 @@ pub mod fetch_session;
 mod loads;
 mod next_response;
 mod part;
+mod range_check;
 mod reading;
 pub(crate) mod replica_selector;
 pub(super) mod resolution;

@@ -11,6 +11,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::transport::Transport;
 use super::unsent::{ConnectionUnsent, ReplyCharge};
+pub use checks::RangeCheck;
 use checks::{Checks, FileRange};
 use file_read::ReadBytes;
 pub(super) use prefetch::Prefetch;
@@ -21,14 +22,13 @@ use ringmain_base::limits::{
 };
 use ringmain_io::disk::{DiskFile, Extent};
 use ringmain_io::splice::{self, SpliceSource, Splicer};
-use ringmain_storage::batch_check::BatchCheck;
 
 mod checks;
 mod file_read;
 mod prefetch;
 mod read_ahead;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 /// A response with at most this many small in-memory pieces is sent directly, without an allocation.
 const FEW_PIECES: usize = 8;
@@ -39,7 +39,7 @@ const FEW_PIECES: usize = 8;
 pub struct Reply<S> {
     pub pieces: Vec<Extent<S>>,
     /// The checks for all file ranges among the pieces, in order. Empty for a follower, which verifies what it receives.
-    pub checks: Vec<BatchCheck>,
+    pub checks: Vec<Box<dyn RangeCheck>>,
     /// The file ranges that the connection's next response is likely to have.
     pub next: Vec<Extent<S>>,
 }

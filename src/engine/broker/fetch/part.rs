@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::fetch_session::Session;
 use crate::broker::errors::ResponseError;
+use crate::net::reply::RangeCheck;
 use crate::partition::EpochEnd;
 use crate::partition::consumers::subscriptions::Slot;
 use crate::partition::consumers::watch_set::{Position, Status};
@@ -11,7 +12,6 @@ use crate::partition::state::Isolation;
 use crate::shard::messages::ReadItem;
 use crate::shard::reads::PartitionRead;
 use ringmain_base::NodeId;
-use ringmain_storage::batch_check::BatchCheck;
 
 /// The result of a read, or its error code.
 pub(super) type Found = Result<PartitionRead, ResponseError>;
@@ -107,8 +107,8 @@ impl Part {
     }
 
     /// See [`PartitionRead::check`].
-    pub fn take_check(&mut self) -> Option<BatchCheck> {
-        Some(*self.found.as_mut()?.as_mut().ok()?.check.take()?)
+    pub fn take_check(&mut self) -> Option<Box<dyn RangeCheck>> {
+        Some(self.found.as_mut()?.as_mut().ok()?.check.take()?)
     }
 
     /// Drops the records and leaves them for a later read.

@@ -10,18 +10,37 @@
 //! By then the response has announced its length, so damage ends the connection. The segment's owner is told, and
 //! serves the client's next fetch itself: the records before the damage, and then an error.
 
+use std::fmt::Debug;
 use std::io;
 use std::ops::Range;
 
 use super::file_read::FileRead;
 use crate::net::unsent::ReplyCharge;
+use ringmain_base::Offset;
 use ringmain_base::log::warn;
 use ringmain_io::disk::{DiskFile, Extent};
 use ringmain_io::splice::SpliceSource;
-use ringmain_storage::batch_check::BatchCheck;
 
 /// The buffer for a read from the page cache. It fits the processor's cache.
 const CACHED_READ_BYTES: u64 = 256 << 10;
+
+/// Verifies one partition's batches, which it is given in order and in pieces of any size.
+pub trait RangeCheck: Debug + Send {
+    /// The bytes that it has not seen.
+    fn remaining_bytes(&self) -> u64;
+    /// The bytes that it has seen of a batch that has not passed yet.
+    fn pending_bytes(&self) -> u64;
+    /// The bytes that it needs before the current batch can pass, as far as it knows.
+    fn needed_bytes(&self) -> u64;
+    /// The offset after the last batch that has passed.
+    fn next_offset(&self) -> Option<Offset>;
+    /// Fails at a damaged batch, and then tells the segment's owner.
+    fn feed(&mut self, bytes: &[u8]) -> io::Result<()>;
+    /// Skips whole batches that another check has passed.
+    fn skip(&mut self, bytes: u64, next_offset: Offset);
+    /// Tells the segment's owner that the batches could not be read.
+    fn fail(&self);
+}
 
 /// One file range of a response.
 pub(super) struct FileRange<'a, F: DiskFile> {
@@ -79,7 +98,7 @@ impl<'a, F: DiskFile> FileRange<'a, F> {
 pub(super) struct Checks<'a, F: DiskFile> {
     /// All file ranges, each with its source while it is to be spliced.
     ranges: Vec<(FileRange<'a, F>, Option<SpliceSource>)>,
-    checks: Vec<BatchCheck>,
+    checks: Vec<Box<dyn RangeCheck>>,
     /// The index of the first check that has not finished.
     current: usize,
     /// The place up to which the checks have seen the bytes.
@@ -91,12 +110,12 @@ impl<'a, F: DiskFile> Checks<'a, F> {
     /// `checks` cover the file ranges in order. With none, all bytes count as passed.
     pub fn new(
         ranges: Vec<(FileRange<'a, F>, Option<SpliceSource>)>,
-        checks: Vec<BatchCheck>,
+        checks: Vec<Box<dyn RangeCheck>>,
         charge: &ReplyCharge,
     ) -> Self {
         debug_assert!(
             checks.is_empty()
-                || checks.iter().map(BatchCheck::remaining_bytes).sum::<u64>()
+                || checks.iter().map(|it| it.remaining_bytes()).sum::<u64>()
                     == ranges.iter().map(|it| it.0.len()).sum::<u64>()
         );
         Self {
@@ -130,7 +149,7 @@ impl<'a, F: DiskFile> Checks<'a, F> {
         let new = new.unwrap_or_default();
         if let Err(fault) = check.feed(new) {
             warn!(%fault, "a batch that was read for a consumer is damaged; closing its connection before the batch is sent");
-            return Err(io::Error::new(io::ErrorKind::InvalidData, fault));
+            return Err(fault);
         }
         self.advance(new.len() as u64);
         Ok(())

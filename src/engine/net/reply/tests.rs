@@ -14,8 +14,6 @@ use ringmain_io::real_disk::{RealDisk, RealFile, RealShared};
 use ringmain_io::ring;
 use ringmain_io::socket::{BoundListener, probe_address};
 
-mod checks;
-
 const FILE_BYTES: u64 = 4 << 20;
 const KIB: u64 = 1 << 10;
 
@@ -34,7 +32,7 @@ async fn open(dir: &Path, name: &str) -> RealShared {
     file.share().unwrap()
 }
 
-fn range(file: &RealShared, position: u64, len: u64) -> Extent<RealShared> {
+pub(crate) fn range(file: &RealShared, position: u64, len: u64) -> Extent<RealShared> {
     Extent::File {
         file: file.clone(),
         position,
@@ -42,7 +40,7 @@ fn range(file: &RealShared, position: u64, len: u64) -> Extent<RealShared> {
     }
 }
 
-fn memory(len: usize) -> Extent<RealShared> {
+pub(crate) fn memory(len: usize) -> Extent<RealShared> {
     Extent::Memory(vec![len as u8; len].into())
 }
 
@@ -67,7 +65,7 @@ fn bytes_of(pieces: &Pieces) -> Vec<u8> {
     all
 }
 
-async fn connect() -> (Transport, TcpStream) {
+pub(crate) async fn connect() -> (Transport, TcpStream) {
     let address = probe_address("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = BoundListener::bind(address).unwrap();
     let listener = listener.into_listener().unwrap();
@@ -77,7 +75,7 @@ async fn connect() -> (Transport, TcpStream) {
 }
 
 /// Reads to the end of the stream on a thread.
-fn receive(mut client: TcpStream) -> impl Future<Output = Vec<u8>> {
+pub(crate) fn receive(mut client: TcpStream) -> impl Future<Output = Vec<u8>> {
     let (sender, received) = mpsc::channel();
     std::thread::spawn(move || {
         let mut bytes = Vec::new();

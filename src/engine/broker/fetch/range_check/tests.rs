@@ -1,10 +1,18 @@
 use std::ops::Range;
+use std::path::Path;
+use std::rc::Rc;
 
-use super::*;
+use crate::net::reply::send_to_client;
+use crate::net::reply::tests::{connect, memory, range, receive};
+use crate::net::{ConnectionUnsent, CoreUnsent, Reply};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_io::disk::{Disk, DiskFile, OpenMode};
+use ringmain_io::executor::testing::on_an_executor;
+use ringmain_io::pipe::Pipe;
+use ringmain_io::real_disk::{RealDisk, RealFile, RealShared};
 use ringmain_protocol::batch::{Compression, assign};
 use ringmain_protocol::builder::BatchBuilder;
-use ringmain_storage::batch_check::{FailureFlag, OffsetSequence};
+use ringmain_storage::batch_check::{BatchCheck, FailureFlag, OffsetSequence};
 
 /// The second is larger than the smallest window, and the sixth than any.
 const VALUE_BYTES: [usize; 8] = [9, 100_000, 9, 700_000, 3_000, 4_500_000, 300_000, 9];
@@ -43,7 +51,8 @@ async fn send(file: &RealShared, len: usize, cuts: &[u64], core_bytes: usize) ->
         end: Offset(8),
     };
     let (epochs, flag) = (vec![(LeaderEpoch(3), Offset::ZERO)], FailureFlag::default());
-    reply.checks = vec![BatchCheck::new(len as u64, offsets, epochs, flag.clone())];
+    let check = BatchCheck::new(len as u64, offsets, epochs, flag.clone());
+    reply.checks.push(Box::new(check));
     let (transport, client) = connect().await;
     let received = receive(client);
     let connection = ConnectionUnsent::new(Rc::new(CoreUnsent::new(core_bytes)));
