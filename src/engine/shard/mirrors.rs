@@ -31,7 +31,6 @@ use ringmain_coordinator::messages::{
 };
 use ringmain_coordinator::records::LinkedKey;
 use ringmain_coordinator::{GroupError, Reply, Request, Text};
-use ringmain_io::disk::Disk;
 use ringmain_io::executor;
 use ringmain_storage::log::FirstBatch;
 
@@ -328,16 +327,11 @@ impl Shard {
             isolation: Isolation::HighWatermark,
         };
         let read = self.read_replica(&partition, &item, bytes_max, FirstBatch::AnySize, false);
-        let read = read.await?;
+        let mut read = read.await?;
         if read.bytes == 0 && read.has_more {
             return Ok(None);
         }
-        let mut batches = Vec::new();
-        for extent in read.extents {
-            let bytes = extent.bytes::<<ShardDisk as Disk>::File>().await;
-            batches.extend_from_slice(&bytes.map_err(|it| StorageError::Read(it.to_string()))?);
-        }
-        Ok(Some(batches.into()))
+        Ok(Some(read.take_batches::<ShardDisk>().await?))
     }
 
     /// Returns the partition unless it is moving, because a moving partition accepts no appends.

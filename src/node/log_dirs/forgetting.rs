@@ -1,7 +1,6 @@
 //! Removes a failed directory from a running node, and rebuilds its replicas: on an empty disk at its path, or else on
 //! the other disks. A crash at any step leaves the directory either failed or forgotten.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use ringmain_io::tasks::spawn_blocking;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
+use super::preparing::device_of;
 use super::{Locks, lock_checked};
 use ringmain_base::sync::lock;
 use ringmain_base::{ShardId, TopicId};
@@ -159,14 +159,13 @@ impl Forgetter {
 
     async fn find_empty_dir(&self, failed: &LogDir) -> Result<Option<EmptyDir>, ForgetError> {
         let path = failed.path.clone();
-        let inspect = move || Ok((free_bytes_if_empty(&path)?, fs::metadata(&path)?.dev()));
-        let Ok((free_bytes, device)) = run(PATH_WAIT_MAX, inspect).await else {
+        let inspect = move || Ok((free_bytes_if_empty(&path)?, device_of(&path)));
+        let Ok((free_bytes, Some(device))) = run(PATH_WAIT_MAX, inspect).await else {
             return Ok(None);
         };
         let mut others = vec![PathBuf::from("/")];
         others.extend(self.dirs.online().map(|(_, it)| it.path.clone()));
-        let is_on_device =
-            move |path: &PathBuf| fs::metadata(path).is_ok_and(|it| it.dev() == device);
+        let is_on_device = move |path: &PathBuf| device_of(path) == Some(device);
         let compare = move || Ok(others.into_iter().find(is_on_device));
         let shared_with = run(PATH_WAIT_MAX, compare).await.map_err(|_| {
             unchanged("another disk of the node does not respond; see `ringmain cluster status`")
@@ -242,10 +241,7 @@ impl Forgetter {
         }
         let id = TopicId::random().to_string();
         let path = former.path.clone();
-        let device = run(PATH_WAIT_MAX, move || {
-            Ok(super::preparing::device_of(&path))
-        })
-        .await;
+        let device = run(PATH_WAIT_MAX, move || Ok(device_of(&path))).await;
         let dir =
             LogDir::new(id, former.path.clone(), false, shards).on_device(device.ok().flatten());
         Ok((dir.with_timeout(&self.config), held))

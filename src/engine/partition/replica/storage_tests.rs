@@ -5,7 +5,7 @@ mod crashes;
 
 use std::path::Path;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 
 use super::copying::CopySource;
 use super::*;

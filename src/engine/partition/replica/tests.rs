@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use bytes::Bytes;
+
 use super::*;
 use crate::partition::mirror::MirrorAppend;
 use crate::partition::mirror::replica::MirrorError;

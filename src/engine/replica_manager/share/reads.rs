@@ -15,7 +15,6 @@ use crate::replica_manager::reads::{ReadItem, ReadReplicas};
 use ringmain_base::{LeaderEpoch, Offset};
 use ringmain_config::share::ShareConfig;
 use ringmain_coordinator::memory::{Charge, MemoryBudget};
-use ringmain_io::disk::Disk;
 use ringmain_io::shard_disk::ShardDisk;
 use ringmain_storage::AbortedTransaction;
 
@@ -164,7 +163,7 @@ impl Hosted {
                         .log()
                         .cached_bytes(offset..offset.next())
                         .is_none());
-            let bytes = read.take_batches::<<ShardDisk as Disk>::File>().await;
+            let bytes = read.take_batches::<ShardDisk>().await;
             // Without a scan, only the next read of the segment would notice the damage.
             let bytes = bytes.inspect_err(|_| partition.log().suspect(offset))?;
             Ok(ReadBatches {

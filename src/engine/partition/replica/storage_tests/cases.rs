@@ -1,6 +1,7 @@
 //! Single cases: refused batches, extents, a full disk, compacted leaders, damaged files, formats.
 
 use super::*;
+use ringmain_io::disk::Extent;
 use ringmain_storage::high_watermarks;
 use ringmain_storage::partition_files::LEADER_EPOCH_CHECKPOINT;
 
