@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 pub const PEER_PROTOCOL: VersionRange = VersionRange { min: 4, max: 6 };
 /// A cluster stays at its level until a change needs a higher one, so that its nodes can be downgraded. Level 2 adds
 /// cluster links, tiered storage and share groups. Level 3 adds delegation tokens and client metrics subscriptions.
-/// Level 4 adds automatic moves and Streams groups.
-pub const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 4 };
+/// Level 4 adds automatic moves and Streams groups. Level 5 adds mirrors that `link reverse` makes in place.
+pub const METADATA_LEVELS: VersionRange = VersionRange { min: 1, max: 5 };
 /// A release below this level would drop the records of share groups when it rewrites `__consumer_offsets`.
 pub const SHARE_LEVEL: u16 = 2;
 /// Likewise for Streams groups.

@@ -156,7 +156,8 @@ Examples:
   ringmain link abort old
   ringmain link abort old --topic clicks   # the link goes on without it
 
-The source and promoted topics stay as they are.")]
+The source and promoted topics stay as they are. Topics that `link reverse` has only fenced become
+writable again.")]
 struct AbortArgs {
     #[command(flatten)]
     selection: Selection,
@@ -344,7 +345,7 @@ fn abort(args: &AbortArgs) -> Result<(), Failure> {
     let mirrors = status
         .topics
         .iter()
-        .filter(|it| it.state != Stage::Promoted);
+        .filter(|it| ![Stage::Fenced, Stage::Promoted].contains(&it.state));
     let mirrors: Vec<String> = mirrors.map(|it| it.name.clone()).collect();
     let question = || {
         format!(

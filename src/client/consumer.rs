@@ -94,6 +94,10 @@ impl FetchedBatch {
         })
     }
 
+    pub fn producer_id(&self) -> ringmain_base::ProducerId {
+        self.contents.header.producer_id
+    }
+
     pub fn is_transactional(&self) -> bool {
         self.contents.header.attributes.is_transactional()
     }

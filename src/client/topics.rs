@@ -6,16 +6,20 @@ use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
     ApiKey, BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
-    DescribeLogDirsRequest, ListOffsetsRequest, TopicName,
+    DescribeLogDirsRequest, ListOffsetsRequest, ProduceRequest, TopicName,
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use super::connection::Client;
 use super::disks::read_dirs;
 use super::error::ClientError;
+use super::produce_response::parse_produce_response;
 use super::responses::{read_structs, skip_throttle_time};
+use super::source::{FetchLimits, SourceFetch};
+use ringmain_base::TopicId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_protocol::wire::{Reader, WireError};
 
@@ -54,6 +58,59 @@ impl Client {
         topic: &NewTopic<'_>,
         timeout_ms: i32,
     ) -> Result<(), ClientError> {
+        self.send_new_topic(topic, timeout_ms, false)
+    }
+
+    /// Checks that the caller may create the topic, write to it and read it. Changes nothing.
+    pub fn check_new_topic(
+        &mut self,
+        topic: &NewTopic<'_>,
+        timeout_ms: i32,
+    ) -> Result<(), ClientError> {
+        self.send_new_topic(topic, timeout_ms, true)?;
+        // A broker checks the rights before it finds that no such partition exists.
+        let data = TopicProduceData::default()
+            .with_name(topic_name(topic.name))
+            .with_partition_data(vec![PartitionProduceData::default().with_index(i32::MAX)]);
+        let request = (ProduceRequest::default().with_transactional_id(None))
+            .with_acks(1)
+            .with_topic_data(vec![data]);
+        let version = self.version(ApiKey::Produce, 3, 12)?;
+        let (written, _) =
+            self.query(ApiKey::Produce, version, &request, parse_produce_response)?;
+        let wanted = SourceFetch {
+            topic: topic.name,
+            topic_id: TopicId::ZERO,
+            partition: i32::MAX,
+            leader_epoch: -1,
+            offset: 0,
+        };
+        let limits = FetchLimits {
+            wait_ms: 0,
+            bytes: 1,
+            partition_bytes: 1,
+        };
+        let read = self.fetch_from_source(&[wanted], limits)?.pop().flatten();
+        let denied = kafka_protocol::ResponseError::TopicAuthorizationFailed.code();
+        let codes = [
+            ("write to", written.first().map(|it| it.error_code)),
+            ("read", read.map(|it| it.error_code)),
+        ];
+        match codes.iter().find(|it| it.1 == Some(denied)) {
+            Some((verb, _)) => {
+                let what = format!("cannot {verb} topic `{}`", topic.name);
+                Err(ClientError::refused(what, denied, None))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn send_new_topic(
+        &mut self,
+        topic: &NewTopic<'_>,
+        timeout_ms: i32,
+        validate_only: bool,
+    ) -> Result<(), ClientError> {
         let version = self.version(ApiKey::CreateTopics, 2, 4)?;
         let configs = topic.configs.iter().map(|(name, value)| {
             CreatableTopicConfig::default()
@@ -67,6 +124,7 @@ impl Client {
             .with_configs(configs.collect());
         let request = CreateTopicsRequest::default()
             .with_topics(vec![creatable])
+            .with_validate_only(validate_only)
             .with_timeout_ms(timeout_ms);
         let what = format!("cannot create topic `{}`", topic.name);
         self.change(ApiKey::CreateTopics, version, &request, &what, |body| {

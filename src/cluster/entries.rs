@@ -76,7 +76,7 @@ impl MetadataEntry {
     pub(crate) fn level(&self) -> u16 {
         match self {
             Self::ClientSubscriptionReplaced { .. } => 3,
-            Self::Link(_) => 2,
+            Self::Link(change) => change.level(),
             Self::MetadataLevelSet(level) => *level,
             Self::Security(change) => match **change {
                 SecurityChange::TokenReplaced(_) | SecurityChange::TokenRemoved { .. } => {

@@ -2,21 +2,25 @@
 //!
 //! ```text
 //!   Copying --promote--> Draining --caught up--> Sealed --all leaders have reported--> Promoted
-//!      `------------------failover----------------^
+//!    ^ `------------------failover----------------^                                     |
+//!    `--cut-- Fenced <--------------reverse, also of an ordinary topic------------------'
 //! ```
+
+pub mod reversal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use reversal::{Cutover, REVERSAL_LEVEL, Reversal};
 use ringmain_base::shared_map::SharedMap;
 use ringmain_base::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ringmain_config::client::SentProperties;
 use ringmain_storage::log_manager::PartitionKey;
 
-/// Promotion raises a partition's leader epoch to this value, which no mirror reaches by elections. So a batch's epoch
-/// alone shows, on every replica and in every recovery, whether a link or a client wrote it.
+/// The first promotion raises a partition's leader epoch to this value, which no mirror reaches by elections. So a batch's
+/// epoch alone shows, on every replica and in every recovery, whether a link or a client wrote it. See [`reversal`].
 pub const PROMOTED_EPOCH: LeaderEpoch = LeaderEpoch(1_000_000_000);
 
 /// The user's configuration of a link.
@@ -98,7 +102,7 @@ impl Link {
     }
 }
 
-/// A topic that a link has created. This state lasts as long as the topic.
+/// A topic that a link has created or taken over. This state lasts as long as the topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Mirror {
@@ -113,6 +117,8 @@ pub struct Mirror {
     pub stops: BTreeMap<PartitionIndex, Stop>,
     pub skipping: Skipping,
     pub seals: BTreeMap<PartitionIndex, Seal>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reversal: Option<Box<Reversal>>,
 }
 
 /// The partitions that may skip records that they have missed. A first copy is recorded here because it must outlive
@@ -180,6 +186,8 @@ impl From<Skipping> for Vec<i32> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Phase {
+    /// The topic is about to become a mirror. It accepts only transaction markers, and nothing in it is deleted.
+    Fenced,
     Copying,
     /// Mirrors of one `request` are sealed together.
     Draining {
@@ -193,6 +201,13 @@ pub enum Phase {
     Promoted {
         partitions: PartitionIndex,
     },
+}
+
+impl Phase {
+    pub(crate) fn promoted(partitions: usize) -> Self {
+        let partitions = PartitionIndex::try_from(partitions).unwrap_or(PartitionIndex::MAX);
+        Self::Promoted { partitions }
+    }
 }
 
 /// Why a partition is copied no further until `link resume`.
@@ -227,6 +242,12 @@ pub struct Seal {
     pub aborted_transactions: u32,
     /// The source's high watermark, as the leader last saw it.
     pub source_end: Option<Offset>,
+    /// The CRC of the batch before `end`. A reversal compares it after retention or compaction has removed the batch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_crc: Option<u32>,
+    /// The first offset of the aborted transactions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub aborted_from: Option<Offset>,
 }
 
 impl Mirror {
@@ -239,6 +260,27 @@ impl Mirror {
             stops: BTreeMap::new(),
             skipping: Skipping::default(),
             seals: BTreeMap::new(),
+            reversal: None,
+        }
+    }
+
+    /// The last cutover, if the topic has ever been reversed.
+    pub fn cutover(&self) -> Option<&Cutover> {
+        self.reversal.as_ref()?.cutover.as_ref()
+    }
+
+    /// See [`Cutover::kept_below`].
+    pub fn kept_below(&self, partition: PartitionIndex) -> Offset {
+        let kept = self.cutover().and_then(|it| it.kept_below.get(&partition));
+        kept.copied().unwrap_or_default()
+    }
+
+    /// How many of the topic's `partitions` were created as mirrors.
+    pub(crate) fn first_mirrored(&self, partitions: usize) -> PartitionIndex {
+        match (&self.reversal, self.phase) {
+            (Some(reversal), _) => reversal.first_mirrored,
+            (None, Phase::Promoted { partitions }) => partitions,
+            (None, _) => PartitionIndex::try_from(partitions).unwrap_or(PartitionIndex::MAX),
         }
     }
 
@@ -267,6 +309,20 @@ pub enum LinkChange {
     LinkReplaced { name: String, link: Box<Link> },
     LinkRemoved(String),
     MirrorReplaced { id: TopicId, mirror: Mirror },
+}
+
+impl LinkChange {
+    pub(crate) fn level(&self) -> u16 {
+        let has_evidence = |it: &Seal| it.last_crc.is_some() || it.aborted_from.is_some();
+        match self {
+            Self::MirrorReplaced { mirror, .. }
+                if mirror.reversal.is_some() || mirror.seals.values().any(has_evidence) =>
+            {
+                REVERSAL_LEVEL
+            }
+            _ => 2,
+        }
+    }
 }
 
 /// Cheap to clone.
@@ -301,6 +357,11 @@ impl Links {
     }
 
     /// Whether the partition's batches below [`PROMOTED_EPOCH`] come from a link.
+    pub fn began_as_mirror(&self, key: PartitionKey) -> bool {
+        (self.mirror(key.topic_id)).is_some_and(|it| key.partition < it.first_mirrored(usize::MAX))
+    }
+
+    /// Whether the partition is a mirror, or was one at its topic's last promotion.
     pub fn was_mirror(&self, key: PartitionKey) -> bool {
         self.mirror(key.topic_id).is_some_and(|it| match it.phase {
             Phase::Promoted { partitions } => key.partition < partitions,

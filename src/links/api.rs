@@ -11,9 +11,11 @@ use serde::{Deserialize, Serialize};
 use ringmain_base::compact::SortCompact;
 use ringmain_base::text::printable;
 use ringmain_client::{Client, ClientError, Cluster};
-use ringmain_cluster::links::{LinkSpec, NameFilter};
+use ringmain_cluster::controller::links::reversing::TopicCut;
+use ringmain_cluster::links::{LinkSpec, NameFilter, Seal};
 use ringmain_config::client::SentProperties;
 use ringmain_engine::partition::mirror::comparison::Tally;
+use ringmain_engine::partition::mirror::reversal::Query;
 use ringmain_protocol::link::LinkError;
 
 /// The timeout of requests for which the node must contact the source cluster.
@@ -70,6 +72,45 @@ pub enum Request {
         name: String,
         partitions: Vec<Verified>,
     },
+    /// The first step of a reversal. The response is [`Copied`].
+    Copied {
+        name: String,
+    },
+    /// Sent to the partitions' leader in either cluster. The response has a `Page` for each.
+    Pages {
+        partitions: Vec<(String, i32, Query)>,
+    },
+    /// Like `Create`, for the old primary: also fences `topics` there, and lifts the link's other fences.
+    Fence {
+        name: String,
+        spec: Box<LinkSpec>,
+        topics: BTreeSet<String>,
+        security: BTreeSet<u64>,
+        is_dry_run: bool,
+    },
+    /// Makes mirrors of fenced topics, and lists them.
+    Cut {
+        name: String,
+        topics: Vec<TopicCut>,
+    },
+}
+
+/// What a promoted link has copied.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Copied {
+    pub topics: BTreeMap<String, CopiedTopic>,
+    /// The digests of the ACLs and quotas that it has copied, and of those that its cluster has now.
+    pub security: BTreeSet<u64>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CopiedTopic {
+    /// No later than the promotion.
+    pub since_ms: i64,
+    pub is_compacted: bool,
+    /// Whether `since_ms` is longer ago than `delete.retention.ms`.
+    pub have_tombstones_expired: bool,
+    pub seals: Vec<(i32, Seal)>,
 }
 
 /// `None` leaves a setting unchanged, and so does an empty list in a filter.
@@ -156,6 +197,7 @@ pub struct ReportedTopic {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
+    Fenced,
     Copying,
     Draining,
     Sealed,
@@ -200,6 +242,9 @@ pub struct TopicStatus {
     /// Groups that are active in this cluster with offsets that differ from the source's, and so block the topic's
     /// promotion.
     pub blocking_groups: BTreeSet<String>,
+    /// Where `link reverse` keeps the records that only this cluster had. The topic exists only if there were any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncopied_topic: Option<String>,
     pub partitions: Vec<PartitionStatus>,
 }
 
@@ -381,11 +426,15 @@ pub fn send_to_node<T: DeserializeOwned>(
     let (what, timeout) = match request {
         Request::Status { .. } => ("cannot read links", Duration::ZERO),
         Request::Create { .. } => ("cannot create the link", SOURCE_TIMEOUT),
+        Request::Pages { .. } => ("cannot compare the logs", SOURCE_TIMEOUT),
+        Request::Copied { .. } | Request::Fence { .. } | Request::Cut { .. } => {
+            ("cannot reverse the link", SOURCE_TIMEOUT)
+        }
         Request::Verify { .. } | Request::Unmirrored { .. } => ("cannot verify", SOURCE_TIMEOUT),
         _ => ("cannot change the link", SOURCE_TIMEOUT),
     };
     let properties = match request {
-        Request::Create { spec, .. } => Some(&spec.client),
+        Request::Create { spec, .. } | Request::Fence { spec, .. } => Some(&spec.client),
         Request::Alter { changes, .. } => changes.client.as_ref(),
         _ => None,
     };

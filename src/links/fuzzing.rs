@@ -66,7 +66,7 @@ fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) -> bo
         may_skip: choice & 32 != 0,
         first_copy: [FirstCopy::Unknown, FirstCopy::Running, FirstCopy::Done]
             [usize::from(choice % 3)],
-        keeps_records: false,
+        kept_below: Offset::ZERO,
         since_ms: 0,
     };
     let position = MirrorPosition {

@@ -10,7 +10,7 @@
 //! | one fetcher for each of those leaders | [`fetcher`] | Fetches, checks (also for missed [`tombstones`]), and hands the batches to the shards |
 //! | sync, active on one node | [`sync`] | Follows [`topics`] with their [`settings`], [`groups`] and [`security`]; stores the [`catch_up`] time; completes [`draining`] |
 //!
-//! [`requests`] serves the [`api`] of the commands and the console, with [`report`] (and its [`formats`]), [`status`] (and its [`visibility`]) and [`verify`].
+//! [`requests`] serves the [`api`] of the commands and the console, with [`report`] (and its [`formats`]), [`status`] (and its [`visibility`]) [`verify`] and [`reversal`].
 //!
 //! Deliberately absent: any request that changes the source, and the rules, which are in `partition::mirror` and
 //! `cluster::controller::links`.
@@ -26,6 +26,7 @@ mod groups;
 mod progress;
 mod report;
 mod requests;
+mod reversal;
 mod runner;
 mod security;
 mod settings;
@@ -45,6 +46,7 @@ use std::time::Duration;
 
 use futures_lite::future::block_on;
 
+pub use reversal::PAGES_PER_REQUEST_MAX;
 use ringmain_base::sync::lock;
 use ringmain_cluster::controller::links::{LinkCommand, LinkReply};
 use ringmain_cluster::{ControlHandle, ControllerError};
@@ -55,6 +57,7 @@ use ringmain_engine::shard::mirrors::MirrorPort;
 use ringmain_io::tasks::spawn;
 use ringmain_status::AdminState;
 use runner::Runner;
+pub use topics::{Matcher, copyable};
 
 /// The most requests that may be queued. Further requests are rejected.
 pub const QUEUED_CALLS_MAX: usize = 64;

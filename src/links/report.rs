@@ -38,7 +38,7 @@ pub(super) fn make(
     host: &LinkHost,
     link: &Link,
     survey: &Survey,
-    is_dry_run: bool,
+    checks_formats: bool,
 ) -> Result<Report, String> {
     let mut report = Report {
         source_cluster_id: survey.info.cluster_id.clone().unwrap_or_default(),
@@ -59,7 +59,7 @@ pub(super) fn make(
     }
     // Only a dry run needs this check, since a real link finds an old format with its first fetch. It comes last,
     // because a quota may throttle the connections afterwards.
-    if is_dry_run {
+    if checks_formats {
         report
             .not_copied
             .splice(0..0, formats::check(source, &log_starts));

@@ -1,5 +1,6 @@
 //! Serves the requests of [`api`](super::api), each on a blocking thread.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_lite::future::block_on;
@@ -8,11 +9,14 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use super::api::{Changes, LinkStatus, Note, Report, Request, Verified, explain_unmirrored};
+use super::api::{
+    Changes, Copied, LinkStatus, Note, Report, Request, Verified, explain_unmirrored,
+};
 use super::source::{Access, ConnectError, Source};
 use super::topics::{Matcher, Survey};
 use super::visibility::Viewer;
 use super::{Mirrors, report, security, status, verify};
+use ringmain_base::TimestampMs;
 use ringmain_base::text::shortened;
 use ringmain_cluster::ControllerError;
 use ringmain_cluster::controller::links::{LinkCommand, check_none_stopped, no_link};
@@ -20,6 +24,7 @@ use ringmain_cluster::links::{Link, LinkSpec};
 use ringmain_config::secrets::without_credentials;
 use ringmain_engine::broker::admin::links::{LINK_API_NAME, LinkCall};
 use ringmain_engine::broker::errors::controller_code;
+use ringmain_engine::partition::mirror::reversal::Page;
 use ringmain_protocol::link::LinkError;
 use ringmain_security::acl::{CLUSTER, Caller, Operation, ResourceType};
 use ringmain_security::audit;
@@ -35,6 +40,8 @@ enum Response {
     Status(Vec<LinkStatus>),
     Unmirrored(Vec<Note>),
     Verified(Vec<Verified>),
+    Copied(Copied),
+    Pages(Vec<Page>),
 }
 
 pub(super) async fn serve(mirrors: Arc<Mirrors>, calls: flume::Receiver<LinkCall>) {
@@ -54,11 +61,11 @@ pub(super) async fn serve(mirrors: Arc<Mirrors>, calls: flume::Receiver<LinkCall
     }
 }
 
-fn invalid(message: impl ToString) -> LinkError {
+pub(super) fn invalid(message: impl ToString) -> LinkError {
     LinkError::new(ResponseError::InvalidRequest, message)
 }
 
-fn refused(error: ControllerError) -> LinkError {
+pub(super) fn refused(error: ControllerError) -> LinkError {
     LinkError::new(controller_code(&error), error.message)
 }
 
@@ -122,6 +129,26 @@ impl Mirrors {
                     );
                 }
                 return Ok(Response::Report(report));
+            }
+            Request::Copied { name } => return self.copied(&name).map(Response::Copied),
+            Request::Pages { partitions } => return self.pages(partitions).map(Response::Pages),
+            Request::Fence {
+                name,
+                spec,
+                topics,
+                security,
+                is_dry_run,
+            } => {
+                let report = self.fence(&name, *spec, (&topics, security), is_dry_run)?;
+                if !is_dry_run {
+                    let change = format_args!("fenced topics for link {name} {topics:?}");
+                    audit::changed(caller, LINK_API_NAME, change);
+                }
+                return Ok(Response::Report(report));
+            }
+            Request::Cut { name, topics } => {
+                let command = LinkCommand::Cut(topics, TimestampMs::now());
+                (name, "made mirrors in place for", command)
             }
             Request::Alter {
                 name,
@@ -199,7 +226,7 @@ impl Mirrors {
     }
 
     /// Returns the link according to the newest metadata.
-    fn link(&self, name: &str) -> Result<Arc<Link>, LinkError> {
+    pub(super) fn link(&self, name: &str) -> Result<Arc<Link>, LinkError> {
         block_on(self.host.control.await_current_image()).map_err(refused)?;
         let link = self.host.state.image().links().get(name).cloned();
         link.ok_or_else(|| self.no_link(name))
@@ -250,11 +277,6 @@ impl Mirrors {
             ));
         }
         let image = self.host.state.image();
-        if image.links().get(name).is_some() {
-            return Err(format!(
-                "link `{name}` exists already; change it with `ringmain link alter`, or choose another name"
-            ));
-        }
         self.check_security(name, spec)?;
         let brokers = image.uncordoned_broker_count();
         if (spec.replication_factor)
@@ -282,16 +304,23 @@ impl Mirrors {
         Ok(())
     }
 
-    fn create(&self, name: &str, spec: &LinkSpec, is_dry_run: bool) -> Result<Report, LinkError> {
+    /// Checks a new link, and reads what it would copy. That includes the `replaced` topics of this cluster.
+    pub(super) fn survey_new(
+        &self,
+        (name, spec): (&str, &LinkSpec),
+        replaced: &BTreeSet<String>,
+        checks_formats: bool,
+    ) -> Result<(Survey, Report), LinkError> {
         self.check_new(name, spec).map_err(invalid)?;
         let mut source = self.source(spec, None)?;
         let link = Link {
             spec: spec.clone(),
             ..Link::default()
         };
-        let mut survey = Survey::take(&mut source, &self.host, name, &link).map_err(invalid)?;
-        let source_cluster_id = survey.info.cluster_id.clone().unwrap_or_default();
-        if source_cluster_id == **self.host.state.image().cluster_id() {
+        let survey = Survey::take_replacing(replaced, &mut source, &self.host, name, &link);
+        let survey = survey.map_err(invalid)?;
+        let source_cluster_id = survey.info.cluster_id.as_deref().unwrap_or_default();
+        if source_cluster_id == &**self.host.state.image().cluster_id() {
             return Err(invalid(
                 "the source has this cluster's own id; --source names the cluster to copy from, and --bootstrap the one to copy to",
             ));
@@ -301,27 +330,35 @@ impl Mirrors {
                 "the source has no usable cluster id; use Kafka 3.0 or later",
             ));
         }
-        let mut report =
-            report::make(&mut source, &self.host, &link, &survey, is_dry_run).map_err(invalid)?;
+        let report = report::make(&mut source, &self.host, &link, &survey, checks_formats);
+        Ok((survey, report.map_err(invalid)?))
+    }
+
+    /// Creates a new link's mirrors, and copies its ACLs and quotas. After a failure, the link's sync thread retries.
+    pub(super) fn start_copying(&self, name: &str, mut survey: Survey, report: &mut Report) {
+        survey.notes.clear();
+        let _ = survey.follow(&self.host, name);
+        self.copy_security(name);
+        report
+            .topics
+            .retain(|topic| survey.notes.iter().all(|it| it.name != topic.name));
+        report.not_copied.splice(0..0, survey.notes);
+    }
+
+    fn create(&self, name: &str, spec: &LinkSpec, is_dry_run: bool) -> Result<Report, LinkError> {
+        if self.host.state.image().links().get(name).is_some() {
+            return Err(invalid(format!(
+                "link `{name}` exists already; change it with `ringmain link alter`, or choose another name"
+            )));
+        }
+        let (survey, mut report) = self.survey_new((name, spec), &BTreeSet::new(), is_dry_run)?;
         if !is_dry_run {
-            let spec = Box::new(link.spec);
-            self.host
-                .change(
-                    name,
-                    LinkCommand::Create {
-                        spec,
-                        source_cluster_id,
-                    },
-                )
-                .map_err(refused)?;
-            survey.notes.clear();
-            // After a failure, the link's sync thread retries.
-            let _ = survey.follow(&self.host, name);
-            self.copy_security(name);
-            report
-                .topics
-                .retain(|topic| survey.notes.iter().all(|it| it.name != topic.name));
-            report.not_copied.splice(0..0, survey.notes);
+            let command = LinkCommand::Create {
+                spec: Box::new(spec.clone()),
+                source_cluster_id: report.source_cluster_id.clone(),
+            };
+            self.host.change(name, command).map_err(refused)?;
+            self.start_copying(name, survey, &mut report);
         }
         Ok(report)
     }

@@ -16,6 +16,7 @@ use super::source_metadata::{self, CopyFailure};
 use super::status::{self, Rates};
 use super::sync::{self, SyncStatus};
 use super::{LinkHost, source_offsets};
+use ringmain_base::Offset;
 use ringmain_base::sync::lock;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::token_bucket::TokenBucket;
@@ -251,7 +252,10 @@ impl Runner {
                                 may_skip: is_purged
                                     || mirror.skipping.once.contains(&key.partition),
                                 first_copy: mirror.skipping.first_copy_of(key.partition),
-                                keeps_records: schemas::is_protected(image, &topic.name),
+                                kept_below: match schemas::is_protected(image, &topic.name) {
+                                    true => Offset(i64::MAX),
+                                    false => mirror.kept_below(key.partition),
+                                },
                                 since_ms: mirror.since_ms,
                             },
                         }),

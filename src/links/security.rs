@@ -161,6 +161,12 @@ fn digest(item: &impl Serialize) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|index| digest.as_ref()[index]))
 }
 
+/// The digests of all ACLs and quotas of a cluster.
+pub(super) fn digests(image: &SecurityImage) -> impl Iterator<Item = u64> {
+    let quotas = image.quotas.iter().map(|(entity, _)| digest(entity));
+    image.acls.iter().map(digest).chain(quotas)
+}
+
 /// Runs one pass. Returns notes on what is not copied.
 pub(super) fn copy(source: &mut Source, host: &LinkHost, name: &str) -> Result<Vec<Note>, String> {
     let image = host.state.image();

@@ -11,7 +11,8 @@ use super::runner::{Runner, Shared};
 use super::source_metadata::CopyFailure;
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::controller::links::select;
+use ringmain_cluster::controller::links::{FENCED, select};
+use ringmain_cluster::links::reversal::uncopied_topic;
 use ringmain_cluster::links::{Mirror, Phase};
 use ringmain_config::secrets::without_credentials;
 use ringmain_observability::node_metrics::LinkMetrics;
@@ -85,6 +86,8 @@ pub(super) fn of_node(runner: &Runner, image: &MetadataImage) -> Option<LinkStat
             state: stage(mirror.phase),
             lag: None,
             blocking_groups: blocking.map(|it| it.groups.clone()).unwrap_or_default(),
+            uncopied_topic: (mirror.reversal.as_ref())
+                .map(|it| uncopied_topic(&topic.name, it.fenced_ms)),
             partitions: partitions.collect(),
         });
     }
@@ -196,6 +199,7 @@ pub(super) fn report_stalls(runner: &Runner, image: &MetadataImage) {
 
 fn stage(phase: Phase) -> Stage {
     match phase {
+        Phase::Fenced => Stage::Fenced,
         Phase::Copying => Stage::Copying,
         Phase::Draining { .. } => Stage::Draining,
         Phase::Sealed => Stage::Sealed,
@@ -221,6 +225,7 @@ fn of_partition(
     );
     let (state, cause) = match (mirror.phase, stop, copy_failure) {
         (Phase::Promoted { .. }, ..) => (PartitionState::Promoted, None),
+        (Phase::Fenced, ..) => (PartitionState::Stopped, Some(FENCED.to_owned())),
         (Phase::Sealed, ..) if seal.is_some() => (PartitionState::Sealed, None),
         (Phase::Sealed, ..) if led.is_some() => (
             PartitionState::Sealed,

@@ -35,7 +35,8 @@ const INTERNAL_TOPICS: [&str; 5] = [
     "__transaction_state",
 ];
 
-pub(super) struct Matcher {
+/// A compiled [`NameFilter`].
+pub struct Matcher {
     include: Vec<Pattern>,
     exclude: Vec<Pattern>,
 }
@@ -137,12 +138,34 @@ impl Survey {
         name: &str,
         link: &Link,
     ) -> Result<Self, String> {
-        Self::take_after(&mut CheckedTopics::default(), source, host, name, link)
+        Self::take_replacing(&BTreeSet::new(), source, host, name, link)
+    }
+
+    /// Also includes the `replaced` topics, although this cluster has topics of those names.
+    pub fn take_replacing(
+        replaced: &BTreeSet<String>,
+        source: &mut Source,
+        host: &LinkHost,
+        name: &str,
+        link: &Link,
+    ) -> Result<Self, String> {
+        let checked = &mut CheckedTopics::default();
+        Self::read((checked, replaced), source, host, name, link)
     }
 
     /// Of the `checked` topics, reads all settings again only for the oldest, and for those with a new retention.
     pub fn take_after(
         checked: &mut CheckedTopics,
+        source: &mut Source,
+        host: &LinkHost,
+        name: &str,
+        link: &Link,
+    ) -> Result<Self, String> {
+        Self::read((checked, &BTreeSet::new()), source, host, name, link)
+    }
+
+    fn read(
+        (checked, replaced): (&mut CheckedTopics, &BTreeSet<String>),
         source: &mut Source,
         host: &LinkHost,
         name: &str,
@@ -160,6 +183,9 @@ impl Survey {
         for topic in copyable(&info) {
             match treatment(&image, (name, link), phase, (&topic.name, topic.id)) {
                 Treatment::Follow(_) => drop(wanted.insert(topic.name.as_str(), topic)),
+                _ if replaced.contains(&topic.name) => {
+                    drop(wanted.insert(topic.name.as_str(), topic))
+                }
                 _ if !matcher.matches(&topic.name) => {}
                 Treatment::Create(_) => drop(wanted.insert(topic.name.as_str(), topic)),
                 Treatment::Refuse(reason) => notes.push(Note::new("topic", &topic.name, reason)),
@@ -277,7 +303,8 @@ impl Survey {
     }
 }
 
-fn copyable(info: &ClusterInfo) -> impl Iterator<Item = &TopicInfo> {
+/// The topics that a link can copy.
+pub fn copyable(info: &ClusterInfo) -> impl Iterator<Item = &TopicInfo> {
     info.topics.iter().filter(|it| {
         !(it.is_internal || INTERNAL_TOPICS.contains(&&*it.name) || it.partitions.is_empty())
     })

@@ -274,7 +274,6 @@ impl Linked {
                 broker.change_link(LinkCommand::Sealed(vec![(key, seal)]));
             }
             let rules = MirrorRules {
-                keeps_records: false,
                 first_copy: self.mirror().skipping.first_copy_of(self.key.partition),
                 ..MirrorRules::default()
             };

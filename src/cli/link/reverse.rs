@@ -1,39 +1,54 @@
 //! `ringmain link reverse`: makes a promoted link's source the standby of this cluster.
 //!
-//! Nothing is deleted before all checks have passed. Each step is derived from the state of both clusters, so a second
-//! run continues the first.
+//! The steps are: check everything, fence the source's topics, compare the logs again, keep the records that only the
+//! source has, cut, and delete the link here. Each step is derived from the state of both clusters, so a second run
+//! continues the first.
 
-mod former;
+mod checks;
+mod keeping;
+mod logs;
+mod outcome;
+mod plans;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use clap::{Args, ValueHint};
 use kafka_protocol::ResponseError;
-use serde_json::json;
 
-use super::report::print_notes;
-use super::{BothArgs, link_status, listed, parse_addresses, read_properties, verify};
-use former::FormerTopic;
-use ringmain_base::compact::SortCompact;
-use ringmain_base::schema_ids::SCHEMAS_TOPIC;
+use super::{BothArgs, link_status, listed, parse_addresses, read_properties};
+use outcome::{Outcome, TopicOutcome};
+use plans::{Replaced, TopicPlan};
+use ringmain_base::TimestampMs;
 use ringmain_base::text::counted;
+use ringmain_client::topics::{LATEST, all_of};
 use ringmain_client::{ClientError, Cluster};
+use ringmain_cluster::links::reversal::uncopied_topic;
 use ringmain_cluster::links::{LinkSpec, NameFilter};
+use ringmain_command::options::split_patterns;
 use ringmain_command::output::{Consent, print_json, print_line};
+use ringmain_command::progress::poll_until_done;
 use ringmain_command::{Failure, print_notice};
-use ringmain_links::api::{self, LinkStatus, Report, Request, Stage};
+use ringmain_links::api::{self, Copied, LinkStatus, PartitionState, Report, Request, Stage};
 
-/// Turn a promoted link around: its source drops the link's topics, and copies them from this cluster
+/// The cuts of this many partitions fit in a request, and in one change of the metadata.
+const PARTITIONS_PER_CUT: usize = 1000;
+const COPYING_WAIT_MAX: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Turn a promoted link around: the source's topics become mirrors of this cluster's, in place
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  ringmain link reverse dr --profile standby --dry-run
   ringmain link reverse dr --profile standby
   ringmain link reverse dr --command-config primary.properties --link-config reader.properties
-  ringmain link reverse dr --discard-uncopied     # after a failover that lost records
 
-It compares both sides as `link verify` does, DELETES the link's topics at the source, creates a link of
-the same name and filters there, and deletes the link here. The source must be a Ringmain cluster,
-and its clients must have stopped. If the command is interrupted, run it again.")]
+The source, which must be a Ringmain cluster, stops accepting writes to the link's topics, and copies
+from the last offset that both clusters share. Records that only the source has move to a topic of
+their own there. If the command is interrupted, run it again with the same options.")]
 pub(super) struct ReverseArgs {
     /// The link
     name: String,
@@ -46,9 +61,18 @@ pub(super) struct ReverseArgs {
     /// Kafka client properties with which the new link logs in to this cluster. The source stores them
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     link_config: Option<PathBuf>,
-    /// Do not compare: also delete the records and group offsets that only the source has
+    /// Also leave out these topics, which stay as they are at the source
+    #[arg(long, value_name = "PATTERN")]
+    exclude_topic: Vec<String>,
+    /// Where a partition of these topics cannot go on in place, treat all its records as uncopied, and copy it anew
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',')]
+    recopy: Vec<String>,
+    /// Do not keep the records that only the source has
     #[arg(long)]
     discard_uncopied: bool,
+    /// Only check, and show the plan
+    #[arg(long)]
+    dry_run: bool,
     /// Do not ask
     #[arg(long, short = 'y')]
     yes: bool,
@@ -57,6 +81,21 @@ pub(super) struct ReverseArgs {
     json: bool,
     #[command(flatten)]
     connect: BothArgs,
+}
+
+struct Clusters {
+    here: Cluster,
+    /// The link's source, which becomes the standby.
+    old: Cluster,
+}
+
+struct Run<'a> {
+    args: &'a ReverseArgs,
+    clusters: Clusters,
+    copied: Copied,
+    /// Of the new link.
+    spec: LinkSpec,
+    replaced: Replaced,
 }
 
 pub(super) fn run(args: &ReverseArgs) -> Result<(), Failure> {
@@ -69,183 +108,288 @@ pub(super) fn run(args: &ReverseArgs) -> Result<(), Failure> {
         )));
     }
     let address = args.source.as_ref().unwrap_or(&link.source);
-    let mut source = args.connect.connect_to_source(address)?;
-    if source.metadata(Some(&[]))?.cluster_id.as_ref() != Some(&link.source_cluster_id) {
+    let mut old = args.connect.connect_to_source(address)?;
+    if old.metadata(Some(&[]))?.cluster_id.as_ref() != Some(&link.source_cluster_id) {
         return Err(Failure::run(format!(
             "{address} is not the link's source, cluster {}; give its address with --source",
             link.source_cluster_id
         )));
     }
-    let (deleted, report) = match is_reversed(&mut here, &mut source, name)? {
-        true => (Vec::new(), Report::default()),
+    let mut run = Run {
+        args,
+        copied: api::change(&mut here, &Request::Copied { name: name.clone() })?,
+        spec: reversed_spec(args, &link, &mut here)?,
+        clusters: Clusters { here, old },
+        replaced: Replaced::new(),
+    };
+    let mut outcome = run.check()?;
+    let is_refused = !outcome.refusals.is_empty();
+    if !is_refused && !args.dry_run {
+        run.confirm(&outcome)?;
+        run.carry_out(&mut outcome).inspect_err(|_| {
+            print_notice("the link is not reversed yet, and the source's topics may be fenced; run this command again to go on");
+        })?;
+    }
+    match args.json {
+        true => print_json(&outcome)?,
+        false if is_refused && !args.dry_run => {}
+        false => outcome.print(address)?,
+    }
+    refuse_any("nothing was changed", &outcome.refusals)?;
+    let last_line = match args.dry_run {
+        true => "this was a dry run: nothing was changed".to_owned(),
         false => {
-            let reversal = Reversal::check(args, &link, &mut here, &mut source)?;
-            reversal.confirm(args, &mut here, &mut source)?;
-            (
-                reversal.topics(),
-                reversal.replace_topics(args, &mut source)?,
+            let request = Request::Delete { name: name.clone() };
+            api::change::<Vec<String>>(&mut run.clusters.here, &request)?;
+            format!(
+                "reversed link {name}: the cluster at {address} now copies from this one; follow it there with `ringmain link status {name}`"
             )
         }
     };
-    let request = Request::Delete { name: name.clone() };
-    api::change::<Vec<String>>(&mut here, &request)?;
-
-    let mut notes = report.not_copied;
-    notes.retain(|it| it.kind == "topic" || it.kind == "group");
-    if args.json {
-        return print_json(&json!({"link": name, "deleted": deleted, "not_copied": notes}));
+    match args.json {
+        true => Ok(()),
+        false => print_line(&last_line),
     }
-    print_line(&format!(
-        "reversed link {name}: the cluster at {address} now copies from this one; follow it there with `ringmain link status {name}`"
-    ))?;
-    print_notes(&notes)
 }
 
-/// Whether an earlier run has created the link at the source.
-fn is_reversed(here: &mut Cluster, source: &mut Cluster, name: &str) -> Result<bool, Failure> {
-    let (links, _) = api::status(source, None).map_err(|error| match error {
-        ClientError::Refused { code, .. } if code == ResponseError::UnsupportedVersion.code() => {
-            Failure::run("the source has no links, which only Ringmain has; it is unchanged")
-        }
-        error => error.into(),
-    })?;
-    let Some(theirs) = links.iter().find(|it| it.name == name) else {
-        return Ok(false);
-    };
-    let own_id = here.metadata(Some(&[]))?.cluster_id;
-    if own_id.as_ref() != Some(&theirs.source_cluster_id) || theirs.state == Stage::Promoted {
-        return Err(Failure::run(format!(
-            "the source has another link `{name}`; delete that there first"
-        )));
+fn refuse_any(summary: &str, refusals: &[String]) -> Result<(), Failure> {
+    refusals.iter().for_each(|it| print_notice(it));
+    match refusals.len() {
+        0 => Ok(()),
+        count => Err(Failure::run(format!(
+            "{summary}, because of the {} above; --exclude-topic leaves out a topic",
+            counted(count as u64, "problem")
+        ))),
     }
-    Ok(true)
 }
 
-/// The link to create at the source, and the topics there that its mirrors replace.
-struct Reversal {
-    name: String,
-    spec: LinkSpec,
-    former: Vec<FormerTopic>,
-}
-
-impl Reversal {
+impl Run<'_> {
     /// Changes nothing.
-    fn check(
-        args: &ReverseArgs,
-        link: &LinkStatus,
-        here: &mut Cluster,
-        source: &mut Cluster,
-    ) -> Result<Self, Failure> {
-        let present = source.info()?.topics;
-        let mut link = link.clone();
-        (link.topics).retain(|topic| present.iter().any(|it| it.name == topic.name));
-        // A running schema registry forbids the deletion of its topic, which must fail before another topic is gone.
-        (link.topics).sort_compact_by_key(|it| it.name != SCHEMAS_TOPIC);
-        let topics = Vec::from_iter(link.topics.iter().map(|it| it.name.clone()));
-        let mut reversal = Self {
-            name: link.name.clone(),
-            former: FormerTopic::read_all(source, &topics)?,
-            spec: reversed_spec(args, &link, here)?,
-        };
-        reversal.spec.replication_factor = former::replication_factor(&reversal.former, here)?;
-        reversal.require_reachable(here, source)?;
-        if !args.discard_uncopied {
-            require_copied(here, &link)?;
-            former::require_group_offsets(here, source, &topics)?;
+    fn check(&mut self) -> Result<Outcome, Failure> {
+        let (args, mut refusals) = (self.args, Vec::new());
+        let reversed = self.reversed_link()?;
+        let topics = checks::select_topics(
+            &mut self.clusters,
+            (&self.spec, &split_patterns(&args.exclude_topic)),
+            (&self.copied, reversed.as_ref()),
+            &mut refusals,
+        )?;
+        self.replaced = topics.replaced.clone();
+        let groups = checks::groups_of(&mut self.clusters.here, &topics)?;
+        let report = self.try_new_link()?;
+        refusals.extend(checks::missing_rights(
+            (&self.spec, &report),
+            &topics,
+            &groups,
+        )?);
+        let (plans, unproved) = self.plan(false)?;
+        refusals.extend(unproved);
+        let old_groups = checks::groups_of(&mut self.clusters.old, &topics)?;
+        let groups =
+            checks::compare_groups((&old_groups, &groups), (&self.spec, &plans), &mut refusals)?;
+        let (names, mut outcomes) = (uncopied_topics(reversed.as_ref()), Vec::new());
+        for plan in &plans {
+            let outcome = self.count(plan)?;
+            let name = names.get(&plan.name).cloned();
+            let name = name.unwrap_or_else(|| uncopied_topic(&plan.name, TimestampMs::now().0));
+            if outcome.uncopied_records > 0
+                && !args.discard_uncopied
+                && let Err(failure) = keeping::check(&mut self.clusters.old, plan, &name)
+            {
+                let topic = &plan.name;
+                refusals.push(format!(
+                    "the uncopied records of {topic} cannot be kept at the source: {failure}"
+                ));
+            }
+            outcomes.push(outcome);
         }
-        Ok(reversal)
+        let mut not_copied = report.not_copied;
+        not_copied.retain(|it| it.kind == "topic" || it.kind == "group");
+        Ok(Outcome {
+            link: args.name.clone(),
+            is_dry_run: args.dry_run,
+            topics: outcomes,
+            groups,
+            refusals,
+            not_copied,
+        })
     }
 
-    fn require_reachable(&self, here: &mut Cluster, source: &mut Cluster) -> Result<(), Failure> {
+    /// The new link, if an earlier run has created it.
+    fn reversed_link(&mut self) -> Result<Option<LinkStatus>, Failure> {
+        let (links, _) =
+            api::status(&mut self.clusters.old, None).map_err(|error| match error {
+                ClientError::Refused { code, .. }
+                    if code == ResponseError::UnsupportedVersion.code() =>
+                {
+                    Failure::run(
+                        "the source has no links, which only Ringmain has; it is unchanged",
+                    )
+                }
+                error => error.into(),
+            })?;
+        Ok(links.into_iter().find(|it| it.name == self.args.name))
+    }
+
+    fn fence(&mut self, is_dry_run: bool) -> Result<Report, ClientError> {
+        let request = Request::Fence {
+            name: self.args.name.clone(),
+            spec: Box::new(self.spec.clone()),
+            topics: BTreeSet::from_iter(self.replaced.keys().cloned()),
+            security: self.copied.security.clone(),
+            is_dry_run,
+        };
+        api::change(&mut self.clusters.old, &request)
+    }
+
+    fn try_new_link(&mut self) -> Result<Report, Failure> {
         let cannot_copy = |reason: String| {
             Failure::run(format!(
                 "the source cannot copy from this cluster (see --link-source and --link-config), and is unchanged: {reason}"
             ))
         };
-        let reached = api::change::<Report>(source, &self.creation(true))
-            .map_err(|it| cannot_copy(it.to_string()))?
-            .source_cluster_id;
-        if here.metadata(Some(&[]))?.cluster_id.as_ref() != Some(&reached) {
+        let report = self.fence(true).map_err(|it| cannot_copy(it.to_string()))?;
+        let reached = &report.source_cluster_id;
+        if self.clusters.here.metadata(Some(&[]))?.cluster_id.as_ref() != Some(reached) {
+            let address = &self.spec.source;
             return Err(cannot_copy(format!(
-                "it reaches cluster {reached} at {}",
-                self.spec.source
-            )));
-        }
-        Ok(())
-    }
-
-    fn confirm(
-        &self,
-        args: &ReverseArgs,
-        here: &mut Cluster,
-        source: &mut Cluster,
-    ) -> Result<(), Failure> {
-        let topics = self.topics();
-        let question = || {
-            format!(
-                "Delete {} at the source {}, and copy them from here: {}?",
-                counted(topics.len() as u64, "topic"),
-                source.home().address(),
-                listed(&topics)
-            )
-        };
-        args.connect.target.target(here).confirm(
-            Consent::required_unless(args.yes),
-            question,
-            "nothing was changed",
-        )?;
-        // The comparison and the question can take hours.
-        if !args.discard_uncopied && FormerTopic::read_all(source, &topics)? != self.former {
-            return Err(Failure::run(
-                "nothing was changed, because the source's topics have changed meanwhile; stop its clients, and run this again",
-            ));
-        }
-        Ok(())
-    }
-
-    /// Returns what the new link copies.
-    fn replace_topics(&self, args: &ReverseArgs, source: &mut Cluster) -> Result<Report, Failure> {
-        let timeout_ms = args.connect.target.timeout_ms();
-        let mut replace = || {
-            for topic in &self.former {
-                source.controller()?.delete_topic(&topic.name, timeout_ms)?;
-            }
-            // The node that creates the link must know of the deletions.
-            source.with_failover(|it| it.home().sync_metadata())?;
-            api::change::<Report>(source, &self.creation(false))
-        };
-        self.former.iter().for_each(FormerTopic::print_settings);
-        let report = replace().inspect_err(|_| {
-            print_notice("the link is not reversed yet; run this command again to go on");
-        })?;
-        let mut missing = Vec::new();
-        for topic in &self.former {
-            match report.topics.iter().any(|it| it.name == topic.name) {
-                true => topic.restore_settings(source)?,
-                false => missing.push(topic.name.clone()),
-            }
-        }
-        if !missing.is_empty() {
-            return Err(Failure::run(format!(
-                "the new link does not copy {}, which now exist only here; `ringmain link status {}` at the source says why. Mend that, and run this again",
-                listed(&missing),
-                self.name
+                "it reaches cluster {reached} at {address}"
             )));
         }
         Ok(report)
     }
 
-    fn topics(&self) -> Vec<String> {
-        self.former.iter().map(|it| it.name.clone()).collect()
+    fn plan(&mut self, is_final: bool) -> Result<(Vec<TopicPlan>, Vec<String>), Failure> {
+        let topics = (&self.replaced, &self.copied);
+        plans::plan(self.args, &mut self.clusters, topics, is_final)
     }
 
-    fn creation(&self, is_dry_run: bool) -> Request {
-        Request::Create {
-            name: self.name.clone(),
-            spec: Box::new(self.spec.clone()),
-            is_dry_run,
-        }
+    fn count(&mut self, plan: &TopicPlan) -> Result<TopicOutcome, Failure> {
+        let counted =
+            (!self.args.discard_uncopied).then(|| keeping::count(&mut self.clusters.old, plan));
+        Ok(TopicOutcome::of(plan, counted.transpose()?))
     }
+
+    fn confirm(&mut self, outcome: &Outcome) -> Result<(), Failure> {
+        let (args, topics) = (self.args, Vec::from_iter(self.replaced.keys().cloned()));
+        let question = || {
+            format!(
+                "Make {} at the source {} read-only mirrors of this cluster ({}; {})?",
+                counted(topics.len() as u64, "topic"),
+                self.clusters.old.home().address(),
+                listed(&topics),
+                outcome.uncopied(),
+            )
+        };
+        (args.connect.target.target(&mut self.clusters.here)).confirm(
+            Consent::required_unless(args.yes),
+            question,
+            "nothing was changed",
+        )
+    }
+
+    /// Replaces the planned topics of `outcome` with what was done.
+    fn carry_out(&mut self, outcome: &mut Outcome) -> Result<(), Failure> {
+        self.fence(false)?;
+        plans::await_settled(&mut self.clusters, &self.replaced)?;
+        let (plans, unproved) = self.plan(true)?;
+        refuse_any("the source's topics stay fenced", &unproved)?;
+        // The controller refuses a cut after any later election.
+        let mut partitions = plans.iter().flat_map(|it| &it.partitions);
+        if !partitions.all(|it| it.facts.is_settled) {
+            return Err(Failure::run("the source has had an election meanwhile"));
+        }
+        let mut names = uncopied_topics(self.reversed_link()?.as_ref());
+        outcome.topics.clear();
+        for plan in &plans {
+            let mut done = self.count(plan)?;
+            let name = names.remove(&plan.name);
+            let name =
+                name.ok_or_else(|| Failure::run(format!("{} has lost its fence", plan.name)))?;
+            if done.uncopied_records > 0 && !self.args.discard_uncopied {
+                keeping::keep(&mut self.clusters.old, plan, &name)?;
+                done.kept_in = Some(name);
+            }
+            outcome.topics.push(done);
+        }
+        self.cut(&plans)?;
+        for (topic, name) in names {
+            if self.clusters.old.find_topic(&name)?.is_some() {
+                let kept = self.clusters.old.led_topic(&name, None)?;
+                let ends = all_of(self.clusters.old.offsets(
+                    &kept,
+                    &kept.indexes(),
+                    LATEST,
+                    false,
+                )?)?;
+                let records = ends.values().map(|it| it.unsigned_abs()).sum();
+                (outcome.topics).push(TopicOutcome::of_earlier_run(topic, name, records));
+            }
+        }
+        self.await_copying()
+    }
+
+    fn cut(&mut self, mut plans: &[TopicPlan]) -> Result<(), Failure> {
+        while !plans.is_empty() {
+            let mut partitions = 0;
+            let fitting = plans.iter().take_while(|it| {
+                partitions += it.partitions.len();
+                partitions <= PARTITIONS_PER_CUT
+            });
+            let (first, rest) = plans.split_at(fitting.count().max(1));
+            let request = Request::Cut {
+                name: self.args.name.clone(),
+                topics: first.iter().map(TopicPlan::cut).collect(),
+            };
+            api::change::<Vec<String>>(&mut self.clusters.old, &request)?;
+            plans = rest;
+        }
+        Ok(())
+    }
+
+    /// Waits until every topic is a mirror, and all their partitions copy.
+    fn await_copying(&mut self) -> Result<(), Failure> {
+        let (name, started, old) = (&self.args.name, Instant::now(), &mut self.clusters.old);
+        poll_until_done(|| {
+            let unmirrored = old.with_retries(|it| api::unmirrored(it, name))?;
+            let (links, _) = old.with_retries(|it| api::status(it, Some(name)))?;
+            let mut partitions = links.iter().flat_map(LinkStatus::partitions);
+            let waiting = partitions.find(|(topic, it)| {
+                topic.state != Stage::Promoted
+                    && (topic.state, it.state, it.lag.is_some())
+                        != (Stage::Copying, PartitionState::Copying, true)
+            });
+            let is_stopped = waiting.is_some_and(|(topic, it)| {
+                (topic.state, it.state) == (Stage::Copying, PartitionState::Stopped)
+            });
+            let waiting = waiting.map(|(topic, it)| {
+                let cause = it
+                    .cause
+                    .as_deref()
+                    .unwrap_or("it has not reached this cluster");
+                format!(
+                    "{}-{} at the source does not copy: {cause}",
+                    topic.name, it.partition
+                )
+            });
+            let missing = links
+                .is_empty()
+                .then(|| "the source has lost the new link".to_owned());
+            match waiting.or(api::explain_unmirrored(&unmirrored)).or(missing) {
+                None => Ok(ControlFlow::Break(())),
+                Some(reason) if is_stopped || started.elapsed() >= COPYING_WAIT_MAX => {
+                    Err(Failure::run(reason))
+                }
+                Some(_) => Ok(ControlFlow::Continue(POLL_INTERVAL)),
+            }
+        })
+    }
+}
+
+/// The name of the topic for each fenced or reversed topic's uncopied records.
+fn uncopied_topics(link: Option<&LinkStatus>) -> BTreeMap<String, String> {
+    let topics = link.iter().flat_map(|it| &it.topics);
+    (topics.filter_map(|it| Some((it.name.clone(), it.uncopied_topic.clone()?)))).collect()
 }
 
 fn reversed_spec(
@@ -266,7 +410,11 @@ fn reversed_spec(
         client: client.transpose()?.map(|it| it.1).unwrap_or_default(),
         topics: NameFilter {
             include: scope.included_topics,
-            exclude: link.excluded_topics.clone(),
+            exclude: [
+                link.excluded_topics.clone(),
+                split_patterns(&args.exclude_topic),
+            ]
+            .concat(),
         },
         groups: scope.groups,
         copies_acls: scope.copies_acls,
@@ -274,23 +422,4 @@ fn reversed_spec(
         throttle_bytes_per_second: link.throttle_bytes_per_second,
         replication_factor: None,
     })
-}
-
-/// Fails if one of the link's topics has anything at the source that is not here.
-fn require_copied(here: &mut Cluster, link: &LinkStatus) -> Result<(), Failure> {
-    let mut unmirrored = api::unmirrored(here, &link.name)?;
-    unmirrored.retain(|note| link.topics.iter().any(|it| it.name == note.name));
-    let incomplete = (unmirrored.iter()).map(|it| format!("{}: {}", it.name, it.reason));
-    let compared = verify::compare(here, link)?;
-    let differing = compared.iter().filter_map(|it| {
-        let difference = it.difference.as_ref()?;
-        Some(format!("{}-{}: {difference}", it.topic, it.partition))
-    });
-    match incomplete.chain(differing).next() {
-        None => Ok(()),
-        Some(first) => Err(Failure::run(format!(
-            "nothing was changed, because the sides differ: {first}; `ringmain link verify {}` lists all. Save those records, and give --discard-uncopied",
-            link.name
-        ))),
-    }
 }

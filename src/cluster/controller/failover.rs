@@ -13,6 +13,7 @@ use super::registration::Restart;
 use super::sessions::{Session, Sessions};
 use crate::image::{MetadataImage, NO_LEADER, PartitionImage, TopicImage};
 use crate::links::PROMOTED_EPOCH;
+use crate::links::reversal::era_of;
 use ringmain_base::{LeaderEpoch, NodeId};
 use ringmain_config::flush;
 use ringmain_storage::log_manager::PartitionKey;
@@ -127,6 +128,7 @@ impl Failover<'_> {
         // An epoch from the log must not promote a mirror, and a corrupt epoch must not exhaust the range.
         let is_plausible = |epoch: &LeaderEpoch| {
             (1..PROMOTED_EPOCH.0 / 2).contains(&epoch.0.saturating_sub(current.0))
+                && era_of(*epoch) == era_of(current)
         };
         let in_log = restart.log_epochs.get(&key).copied().filter(is_plausible);
         in_log.or((restart.has_crashed && partition.leader == node).then_some(current))

@@ -1,21 +1,24 @@
 //! Decisions about cluster links. Each may be repeated after an unknown outcome. [`following`] has the decisions that
-//! track the source.
+//! track the source, and [`reversing`] those of `link reverse`.
 
 pub mod following;
+pub mod reversing;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ControllerContext, ControllerError, ControllerErrorKind, producer_ids, schemas};
 use crate::entries::MetadataEntry;
 use crate::image::{MetadataImage, TopicImage};
+use crate::links::reversal::REVERSAL_LEVEL;
 use crate::links::{
     Link, LinkChange, LinkSpec, Mirror, NameFilter, PROMOTED_EPOCH, Phase, Seal, Skipping, Stop,
 };
 use crate::records::MetadataRecord;
 use following::SourceTopics;
+use reversing::{Fencing, TopicCut};
 use ringmain_base::limits::LINKS_MAX;
 use ringmain_base::text::shortened;
-use ringmain_base::{LeaderEpoch, PartitionIndex, TimestampMs, TopicId};
+use ringmain_base::{LeaderEpoch, TimestampMs, TopicId};
 use ringmain_security::image::SecurityChange;
 use ringmain_storage::log_manager::PartitionKey;
 
@@ -60,7 +63,12 @@ pub enum LinkCommand {
         topics: BTreeMap<TopicId, usize>,
     },
     Sealed(Vec<(PartitionKey, Seal)>),
+    Fence(Box<Fencing>),
+    Cut(Vec<TopicCut>, TimestampMs),
 }
+
+/// Why a fenced topic copies nothing.
+pub const FENCED: &str = "`link reverse` has fenced it, and has not finished; run that again against the link's source, or lift the fence with `link abort --topic`";
 
 /// The topics that a user's command has changed, or what the link could not copy from the source and why.
 pub type LinkReply = Vec<(String, String)>;
@@ -75,7 +83,7 @@ pub(crate) fn decide(
 ) -> Decided<(Vec<MetadataEntry>, LinkReply)> {
     let link = match (image.links().get(name), command) {
         (Some(link), _) => Link::clone(link),
-        (None, LinkCommand::Create { .. }) => Link::default(),
+        (None, LinkCommand::Create { .. } | LinkCommand::Fence(_)) => Link::default(),
         (None, _) => return Err(no_link(image, name)),
     };
     let mut draft = LinkDraft {
@@ -147,6 +155,8 @@ pub(crate) fn decide(
         }
         LinkCommand::Drained { request, topics } => draft.seal_drained(*request, topics),
         LinkCommand::Sealed(seals) => draft.take_seals(seals),
+        LinkCommand::Fence(fencing) => draft.fence(fencing, context)?,
+        LinkCommand::Cut(cuts, now) => draft.cut(cuts, *now)?,
     }
     Ok(draft.finish())
 }
@@ -184,6 +194,9 @@ pub fn select<'a>(
 /// A mirror with a stopped partition can only be failed over.
 pub fn check_none_stopped(image: &MetadataImage, link: &str, topics: &[String]) -> Decided<()> {
     for (topic, mirror) in select(image, link, topics)? {
+        if mirror.phase == Phase::Fenced {
+            return Err(invalid(format!("`{}` is stopped: {FENCED}", topic.name)));
+        }
         if let Some((partition, stop)) = mirror.stops.first_key_value()
             && mirror.is_fetching()
         {
@@ -275,6 +288,9 @@ impl LinkDraft<'_> {
         let request = self.image.version();
         for (topic, stored) in select(self.image, self.name, topics)? {
             self.note(topic);
+            if stored.phase == Phase::Fenced {
+                self.lift_fence(topic, Some(self.name));
+            }
             if !stored.is_fetching() {
                 continue;
             }
@@ -326,19 +342,28 @@ impl LinkDraft<'_> {
     fn abort(&mut self, topics: &[String]) -> Decided<()> {
         for (topic, mirror) in select(self.image, self.name, topics)? {
             if !mirror.is_promoted() {
-                if schemas::is_protected(self.image, &topic.name) {
-                    return Err(invalid(format!(
-                        "`{0}` holds the schema registry, and cannot be deleted; keep it with `ringmain link failover {1} --topic {0}`, and abort again",
-                        topic.name, self.name
-                    )));
-                }
-                self.note(topic);
                 self.edit_link(|link| {
                     link.released.insert(topic.name.to_string());
                     link.spec
                         .topics
                         .add_exclusion(NameFilter::literal(&topic.name));
                 });
+                if mirror.phase == Phase::Fenced {
+                    self.lift_fence(topic, None);
+                    continue;
+                }
+                let kept = match schemas::is_protected(self.image, &topic.name) {
+                    true => Some("holds the schema registry, and cannot be deleted"),
+                    false => (mirror.reversal.as_ref())
+                        .map(|_| "has records from before the link, which may be the only copy"),
+                };
+                if let Some(reason) = kept {
+                    return Err(invalid(format!(
+                        "`{0}` {reason}; keep it with `ringmain link failover {1} --topic {0}`, and abort again",
+                        topic.name, self.name
+                    )));
+                }
+                self.note(topic);
                 let deleted = MetadataRecord::TopicDeleted { id: topic.id };
                 self.after.push(MetadataEntry::Record(deleted));
             } else if !topics.is_empty() {
@@ -397,6 +422,7 @@ impl LinkDraft<'_> {
 
     fn take_seals(&mut self, seals: &[(PartitionKey, Seal)]) {
         let image = self.image;
+        let keeps_evidence = image.supports_metadata_level(REVERSAL_LEVEL);
         for (key, seal) in seals {
             let epoch = image.partition(*key).map(|(_, it)| it.leader_epoch);
             if let Some(mirror) = self.mirror(key.topic_id)
@@ -406,6 +432,10 @@ impl LinkDraft<'_> {
                 // Keeps the first seal, because a later leader finds the transactions already aborted.
                 let first = mirror.seals.entry(key.partition).or_insert(*seal);
                 first.leader_epoch = seal.leader_epoch;
+                // A promotion must work while the nodes are being upgraded.
+                if !keeps_evidence {
+                    (first.last_crc, first.aborted_from) = (None, None);
+                }
             }
         }
         for (id, mirror) in &mut self.mirrors {
@@ -420,20 +450,11 @@ impl LinkDraft<'_> {
             if mirror.phase != Phase::Sealed || !is_complete {
                 continue;
             }
-            let count = PartitionIndex::try_from(topic.partitions.len());
-            mirror.phase = Phase::Promoted {
-                partitions: count.unwrap_or(PartitionIndex::MAX),
-            };
+            mirror.phase = Phase::promoted(topic.partitions.len());
             mirror.stops.clear();
             mirror.skipping = Skipping::default();
-            let raised = partitions().map(|(key, partition)| {
-                let mut partition = partition.clone();
-                partition.leader_epoch = PROMOTED_EPOCH;
-                partition.partition_epoch = partition.partition_epoch.saturating_add(1);
-                let states = image.replica_states(key).cloned().unwrap_or_default();
-                (key, partition, states)
-            });
-            self.after.extend(MetadataEntry::from_partitions(raised));
+            let epoch = (mirror.cutover()).map_or(PROMOTED_EPOCH, |it| it.promoted_epoch());
+            self.after.extend(reversing::begin_era(image, topic, epoch));
             if let Some(link) = &mut self.link {
                 link.released.insert(topic.name.to_string());
             }

@@ -76,11 +76,13 @@ impl GroupCoordinator {
                 return Ok(());
             }
             if let Some((last, _)) = last {
-                if !last.is_linked() {
-                    // A link never replaces what the group has committed here.
+                if !last.is_linked() && topics.reversed_at(&offset.topic) < Some(last.committed_at)
+                {
+                    // A link never replaces what the group has committed for the mirror.
                     return Err(GroupError::Subscribed);
                 }
-                let is_same = last.offset.0 == offset.offset && last.metadata == offset.metadata;
+                let is_same = last.is_linked()
+                    && (last.offset.0, &last.metadata) == (offset.offset, &offset.metadata);
                 let age_ms = now.0.saturating_sub(last.committed_at.0);
                 // An unchanged offset is still rewritten periodically, so that it does not expire before the source's.
                 if is_same && age_ms < self.offsets_retention_ms() / 100 {

@@ -20,6 +20,10 @@ pub trait Topics {
     fn is_created_after(&self, _name: &str, _version: i64) -> bool {
         false
     }
+    /// When `link reverse` made the topic a mirror. The link replaces the offsets that were committed before that.
+    fn reversed_at(&self, _name: &str) -> Option<ringmain_base::TimestampMs> {
+        None
+    }
     /// The names of the topics that were created, deleted or given more partitions after `version`, possibly with
     /// duplicates. `None` if that is not known, or if there are more than `count_max`.
     fn changed_since(&self, _version: i64, _count_max: usize) -> Option<Vec<Text>> {

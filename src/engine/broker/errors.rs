@@ -62,7 +62,7 @@ pub(crate) fn error_fields(result: Result<(), Refusal>) -> (i16, Option<StrBytes
     }
 }
 
-pub(crate) fn partition_code(error: &PartitionError) -> ResponseError {
+pub fn partition_code(error: &PartitionError) -> ResponseError {
     use PartitionError as Error;
     match error {
         Error::OutOfOrderSequence { .. } => ResponseError::OutOfOrderSequenceNumber,

@@ -8,7 +8,7 @@ use super::epochs::LeaderEpochs;
 use super::producers::expiry::ReplayBound;
 use super::producers::{AppendedBatch, ProducerStates, last_sequence};
 use ringmain_base::{LeaderEpoch, Offset, ProducerId, ProducerSession, TimestampMs};
-use ringmain_cluster::links::PROMOTED_EPOCH;
+use ringmain_cluster::links::reversal::is_copied_in;
 use ringmain_protocol::batch::Attributes;
 use ringmain_protocol::marker::{EndMarker, TransactionResult};
 use ringmain_storage::{AbortedTransaction, BatchView, DerivedState};
@@ -29,7 +29,7 @@ pub struct Replayed {
     opened_at: TimestampMs,
     /// Limits the producers until the replay is finished.
     bound: ReplayBound,
-    /// Whether the batches below [`PROMOTED_EPOCH`] were copied from another cluster.
+    /// Whether the batches of the first [era](ringmain_cluster::links::reversal) were copied from another cluster.
     pub was_mirror: bool,
 }
 
@@ -81,10 +81,7 @@ impl Replayed {
     /// 0, so a remembered sequence would make a new producer's batch look like a duplicate, which would be acknowledged
     /// and lost.
     pub fn apply(&mut self, batch: &BatchView<'_>, now: TimestampMs) -> Option<TransactionChange> {
-        if !self.was_mirror
-            || batch.leader_epoch() >= PROMOTED_EPOCH
-            || flaw!(MirroredProducersKept)
-        {
+        if !is_copied_in(batch.leader_epoch(), self.was_mirror) || flaw!(MirroredProducersKept) {
             return self.apply_own(batch, now);
         }
         let attributes = Attributes(batch.attributes());

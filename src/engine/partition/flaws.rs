@@ -88,6 +88,10 @@ pub enum Flaw {
     AckBeforeCommit,
     /// A connection that moves to another core loses the bytes that were read ahead.
     MoveWithoutReadAhead,
+    /// A leader accepts batches for a topic that `link reverse` has fenced.
+    WritesBehindFence,
+    /// A reversal ignores the transactions that are open at the cut.
+    OpenTransactionsNotKept,
 }
 
 thread_local! {

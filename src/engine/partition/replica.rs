@@ -16,6 +16,7 @@ mod moving;
 mod opening;
 mod producer_expiry;
 mod reading;
+mod reversing;
 pub(super) mod role;
 pub(super) mod role_state;
 pub mod serving;
@@ -320,10 +321,12 @@ impl<D: Disk> Partition<D> {
         let Some(retention) = self.retention().filter(|_| self.tier().is_none()) else {
             return Ok(None);
         };
-        let visible_end = self.high_watermark();
-        let expired = self.log.expiry(retention, visible_end, now).await?;
+        let expired = (self.log.expiry(retention, self.retention_end(), now)).await?;
         // A follower takes its log start from its leader. It checks retention only to roll an expired segment.
-        if expired.below <= self.log_start() || !self.is_leader() || self.tier().is_some() {
+        if !(self.log_start().next()..=self.retention_end()).contains(&expired.below)
+            || !self.is_leader()
+            || self.tier().is_some()
+        {
             return Ok(None);
         }
         self.delete_records(Some(expired.below))
@@ -334,8 +337,10 @@ impl<D: Disk> Partition<D> {
     /// Returns `None` if retention does not apply to the topic.
     pub(super) fn retention(&self) -> Option<Retention> {
         let config = self.config.borrow();
-        // A mirror's log start follows its source's.
-        (config.cleanup_policy.delete && !self.is_mirror()).then_some(Retention {
+        let is_held = self
+            .retention_limit()
+            .is_some_and(|it| it <= self.earliest_offset());
+        (config.cleanup_policy.delete && !is_held).then_some(Retention {
             ms: config.retention_ms,
             bytes: config.retention_bytes,
         })
@@ -361,7 +366,10 @@ impl<D: Disk> Partition<D> {
         let rules = {
             let config = self.config.borrow();
             // A broker's default policy can change under a tiered topic.
-            if !config.cleanup_policy.compact || self.tier().is_some() {
+            if !config.cleanup_policy.compact
+                || self.tier().is_some()
+                || self.link_state().is_frozen()
+            {
                 return Ok(None);
             }
             CompactionRules {

@@ -1,5 +1,7 @@
 //! Requests from a cluster link's threads to the shards: appends to mirror partitions, and group offsets.
 
+pub mod pages;
+
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -527,7 +529,10 @@ impl PartitionCall for SealMirrors {
             (shard.replicas()).observe(key, ReplicaEvent::Mirrored { is_seal: true });
             let (seal, wait) = sealed?;
             let committed = executor::spawn_local(async move {
-                executor::timeout(COMMIT_WAIT_MAX, partition.wait_for(wait)).await
+                let committed = executor::timeout(COMMIT_WAIT_MAX, partition.wait_for(wait)).await;
+                // A batch that cannot be read must not hold up a failover.
+                let last = partition.batch_before(seal.end).await.ok().flatten();
+                committed.map(|it| it.map(|()| last))
             });
             Ok((seal, committed))
         };
@@ -540,8 +545,9 @@ impl PartitionCall for SealMirrors {
             let mut replies = Vec::with_capacity(sealed.len());
             for sealed in sealed {
                 let confirmed = async {
-                    let (seal, committed) = sealed?;
-                    committed.await.map_err(|_| PartitionError::NotLeader)??;
+                    let (mut seal, committed) = sealed?;
+                    let last = committed.await.map_err(|_| PartitionError::NotLeader)??;
+                    seal.last_crc = last.map(|it| it.crc());
                     saved.clone().map(|()| seal).map_err(PartitionError::from)
                 };
                 replies.push(confirmed.await);

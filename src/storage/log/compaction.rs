@@ -152,6 +152,11 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
         }
     }
 
+    /// Whether a compaction, or another task that excludes one, is running.
+    pub fn is_compacting(&self) -> bool {
+        self.inner.compaction_lock.free() == 0
+    }
+
     async fn compact_due(
         &self,
         rules: &CompactionRules,

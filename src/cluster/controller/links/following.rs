@@ -37,7 +37,7 @@ pub struct SourceTopic {
 pub enum Treatment<'a> {
     Create(Phase),
     Follow(&'a TopicImage),
-    /// No action: the mirror is promoted or sealed, or has stopped because it copies a former topic of that name.
+    /// No action: the mirror is fenced, promoted or sealed, or has stopped because it copies a former topic of that name.
     Leave,
     Refuse(String),
 }
@@ -197,7 +197,10 @@ impl LinkDraft<'_> {
                 missing,
                 replicas,
             );
-            let partitions = placed.map_err(|it| it.message)?;
+            let mut partitions = placed.map_err(|it| it.message)?;
+            if let Some(cutover) = self.image.links().mirror(id).and_then(Mirror::cutover) {
+                (partitions.iter_mut()).for_each(|it| it.leader_epoch = cutover.epoch);
+            }
             *partitions_left -= missing;
             let added = MetadataRecord::PartitionsAdded { id, partitions };
             self.before.push(MetadataEntry::Record(added));

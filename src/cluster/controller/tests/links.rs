@@ -67,6 +67,8 @@ impl Linked {
             end: Offset(9),
             aborted_transactions: 0,
             source_end: None,
+            last_crc: None,
+            aborted_from: None,
         };
         self.run(LinkCommand::Sealed(vec![(
             self.0.topic("m").unwrap().key(partition),

@@ -114,7 +114,7 @@ pub(crate) fn produce_refusal(image: &MetadataImage, topic: TopicId) -> Option<S
     let link = mirror
         .link
         .as_deref()
-        .filter(|_| mirror.phase == Phase::Copying)?;
+        .filter(|_| matches!(mirror.phase, Phase::Fenced | Phase::Copying))?;
     Some(format!(
         "the topic is a read-only mirror until `ringmain link promote {link}`"
     ))
@@ -122,4 +122,10 @@ pub(crate) fn produce_refusal(image: &MetadataImage, topic: TopicId) -> Option<S
 
 pub(crate) fn is_mirror(image: &MetadataImage, topic: &str) -> bool {
     (image.topic(topic)).is_some_and(|it| image.links().unpromoted(it.id).is_some())
+}
+
+/// A fenced topic still accepts them, because its open transactions must end.
+pub(crate) fn refuses_markers(image: &MetadataImage, topic: &str) -> bool {
+    let mirror = (image.topic(topic)).and_then(|it| image.links().unpromoted(it.id));
+    mirror.is_some_and(|it| it.phase != Phase::Fenced)
 }

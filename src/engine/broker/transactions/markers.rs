@@ -8,7 +8,7 @@ use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 use super::producer_ids::session_of;
 use crate::broker::Broker;
-use crate::broker::admin::links::is_mirror;
+use crate::broker::admin::links::refuses_markers;
 use crate::broker::errors::{ResponseError, partition_code};
 use crate::broker::offsets::call_owners;
 use crate::shard::coordinators::markers::EndTransactions;
@@ -42,7 +42,7 @@ pub(crate) async fn write_txn_markers(
             let partitions = topic.partition_indexes.iter().zip(&mut replies);
             let partitions = partitions.map(|(partition, reply)| {
                 let code = match reply {
-                    _ if is_mirror(&broker.image(), &topic.name) => {
+                    _ if refuses_markers(&broker.image(), &topic.name) => {
                         ResponseError::PolicyViolation.code()
                     }
                     Ok(()) => 0,

@@ -12,7 +12,7 @@ use ringmain_storage::BatchView;
 const CRC_AT: usize = 17;
 
 /// The fields that identify a batch with a valid CRC.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint {
     pub base_offset: Offset,
     pub last_offset: Offset,
@@ -48,6 +48,18 @@ impl Fingerprint {
             records: batch.records_count(),
             attributes: batch.attributes(),
         }
+    }
+
+    pub fn crc(&self) -> u32 {
+        u32::from_be_bytes(self.crc)
+    }
+
+    pub(super) fn producer_id(&self) -> ProducerId {
+        self.producer.0
+    }
+
+    pub(super) fn attributes(&self) -> Attributes {
+        Attributes(self.attributes)
     }
 
     /// Whether this is an empty batch that fills a gap.

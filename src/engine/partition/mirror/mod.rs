@@ -5,11 +5,12 @@
 //! offsets can be compared.
 //!
 //! **Invariant:** a mirror is a prefix of the source's log, apart from leader epochs, empty batches that fill gaps,
-//! compaction, and the aborts of a failover. It is never truncated to match the source.
+//! compaction, and the aborts of a failover. Only a [reversal](reversal) truncates a log to match the source.
 
 pub mod comparison;
 pub mod drain;
 pub mod replica;
+pub mod reversal;
 #[cfg(test)]
 mod tests;
 
@@ -46,8 +47,8 @@ pub struct MirrorRules {
     /// `delete.retention.ms`, if the topic is compacted.
     pub tombstone_retention_ms: Option<i64>,
     pub may_skip: bool,
-    /// Whether the mirror keeps the records that its source deletes.
-    pub keeps_records: bool,
+    /// The mirror does not follow a log start of its source up to this offset.
+    pub kept_below: Offset,
     pub first_copy: FirstCopy,
     /// See [`ringmain_cluster::links::Mirror::since_ms`].
     pub since_ms: i64,
@@ -246,7 +247,7 @@ impl Cursor {
         if leaves_gap {
             self.gapless_from = start;
         }
-        let log_start = match rules.keeps_records {
+        let log_start = match log_start <= rules.kept_below {
             true => log_start.min(self.position.log_start),
             false => log_start,
         };

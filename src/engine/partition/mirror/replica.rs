@@ -1,6 +1,6 @@
 //! The leader of a mirror partition appends its source's batches at their offsets, and is sealed for the promotion.
 //!
-//! **Invariant:** the cluster link writes only in epochs below [`PROMOTED_EPOCH`], and clients only from that epoch on.
+//! **Invariant:** the cluster link and clients write in different [eras](ringmain_cluster::links::reversal).
 //!
 //! **Invariant:** copied batches leave no producer state except open transactions.
 
@@ -14,6 +14,7 @@ use crate::partition::{PartitionError, StorageError};
 use ringmain_base::limits::{BATCH_HEADER_BYTES, MIRROR_OPEN_TRANSACTIONS_MAX};
 use ringmain_base::{Offset, ProducerSession, TimestampMs};
 use ringmain_cluster::controller::producer_ids::is_unique;
+use ringmain_cluster::links::reversal::is_copied_in;
 use ringmain_cluster::links::{PROMOTED_EPOCH, Seal};
 use ringmain_io::disk::Disk;
 use ringmain_protocol::batch;
@@ -43,7 +44,10 @@ pub enum MirrorError {
 impl<D: Disk> Partition<D> {
     /// Whether a cluster link writes to this partition, instead of clients.
     pub(crate) fn is_mirror(&self) -> bool {
-        self.replayed.borrow().was_mirror && self.leader_epoch() < PROMOTED_EPOCH
+        let epoch = self.leader_epoch();
+        // Millions of elections must not turn a promoted topic into a mirror.
+        is_copied_in(epoch, self.replayed.borrow().was_mirror)
+            && (epoch < PROMOTED_EPOCH || self.link_state().is_unpromoted())
     }
 
     /// Refuses a batch that has the sequence numbers of `known`, but whose timestamp shows that it is not a retry. Two
@@ -71,7 +75,7 @@ impl<D: Disk> Partition<D> {
 
     fn check_mirror_leader(&self, is_sealed: bool) -> Result<(), PartitionError> {
         self.check_in_sync()?;
-        match self.is_mirror() && self.replication.state.borrow().is_sealed == is_sealed {
+        match self.is_mirror() && self.link_state().is_sealed() == is_sealed {
             true => Ok(()),
             false => Err(PartitionError::NotLeader),
         }
@@ -88,22 +92,29 @@ impl<D: Disk> Partition<D> {
             .div_ceil(FILLER_OFFSETS_MAX.unsigned_abs());
         let is_blank =
             log_start == Offset::ZERO && self.size_bytes() <= fillers * BATCH_HEADER_BYTES as u64;
-        let mut last = None;
-        if log_start < end {
-            let (extents, _) = self.read_for_copy(end.plus(-1), 1).await?;
-            let bytes = bytes_of::<D>(extents).await;
-            let bytes = bytes.map_err(|error| StorageError::Read(error.to_string()))?;
-            last = BatchView::header(&bytes)
-                .ok()
-                .map(|it| Fingerprint::of(&it));
-        }
+        let last = self.batch_before(end).await?;
         Ok(MirrorPosition {
             leader_epoch,
             log_start: self.earliest_offset(),
             end,
-            last: last.filter(|it| !it.is_filler() && it.last_offset.next() == end),
+            last,
             is_blank,
         })
+    }
+
+    /// Returns the local batch that ends at `end`, unless it is a filler.
+    pub(crate) async fn batch_before(
+        &self,
+        end: Offset,
+    ) -> Result<Option<Fingerprint>, PartitionError> {
+        if end <= self.log_start() {
+            return Ok(None);
+        }
+        let (extents, _) = self.read_for_copy(end.plus(-1), 1).await?;
+        let bytes = bytes_of::<D>(extents).await;
+        let bytes = bytes.map_err(|error| StorageError::Read(error.to_string()))?;
+        let last = BatchView::header(&bytes).map(|it| Fingerprint::of(&it));
+        Ok((last.ok()).filter(|it| !it.is_filler() && it.last_offset.next() == end))
     }
 
     /// Appends in memory, ignoring the topic's limits for producers, and returns the number of records. After an error,
@@ -237,6 +248,7 @@ impl<D: Disk> Partition<D> {
     pub fn seal_mirror(&self, now: TimestampMs) -> Result<(Seal, CommitWait), PartitionError> {
         self.check_mirror_leader(true)?;
         let end = self.log_end();
+        let aborted_from = self.replayed.borrow().producers.transactions().open().min();
         let open = match flaw!(SealWithoutAborts) {
             true => Vec::new(),
             false => self.open_transactions(),
@@ -249,6 +261,8 @@ impl<D: Disk> Partition<D> {
             end,
             aborted_transactions: open.len() as u32,
             source_end: None,
+            last_crc: None,
+            aborted_from,
         };
         let target = CommitTarget::SyncedRecords(self.log_end());
         Ok((seal, self.commit_wait(target, None)))

@@ -11,7 +11,7 @@ const EPOCH: LeaderEpoch = LeaderEpoch(2);
 const PLAIN: MirrorRules = MirrorRules {
     tombstone_retention_ms: None,
     may_skip: false,
-    keeps_records: false,
+    kept_below: Offset::ZERO,
     first_copy: FirstCopy::Unknown,
     since_ms: NOW.0,
 };

@@ -33,6 +33,7 @@ pub(super) enum Divergence {
         from: Offset,
         until: Offset,
     },
+    CompactedBeyondCut,
 }
 
 impl fmt::Display for Divergence {
@@ -50,6 +51,9 @@ impl fmt::Display for Divergence {
                 f,
                 "the leader lacks its committed records from offset {from} to {until}"
             ),
+            Self::CompactedBeyondCut => {
+                f.write_str("it was compacted with records that `link reverse` has removed")
+            }
         }
     }
 }

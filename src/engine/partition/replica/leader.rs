@@ -70,7 +70,7 @@ impl<D: Disk> Partition<D> {
         now: TimestampMs,
     ) -> Result<Produced, PartitionError> {
         self.check_writable()?;
-        if self.is_mirror() {
+        if self.is_mirror() || (self.link_state().is_frozen() && !flaw!(WritesBehindFence)) {
             return Err(Busy::Unpromoted.into());
         }
         let Ingested {

@@ -36,6 +36,8 @@ pub(in crate::partition) struct Replication {
     /// Held while a follower changes the log and while the replica moves. The role does not change meanwhile.
     pub edit_lock: Semaphore,
     pub has_moved: Cell<bool>,
+    /// Whether a task on this core has taken on the [cut](Partition::cut).
+    pub(super) is_cutting: Cell<bool>,
     pub announces_commits: Cell<bool>,
     pub(super) flush_times: FlushTimes,
     pub on_commit: Box<dyn Fn()>,
@@ -52,6 +54,7 @@ impl Replication {
             consumers: Subscriptions::default(),
             edit_lock: Semaphore::new(1),
             has_moved: Cell::new(false),
+            is_cutting: Cell::new(false),
             announces_commits: Cell::new(false),
             flush_times: FlushTimes::default(),
             on_commit,
@@ -103,6 +106,7 @@ impl<D: Disk> Partition<D> {
         now: Duration,
     ) -> bool {
         let key = self.key();
+        self.follow_link(image);
         let registration = image
             .registration(node)
             .filter(|it| it.incarnation == incarnation || flaw!(RoleFromSavedImage));
@@ -136,8 +140,6 @@ impl<D: Disk> Partition<D> {
             return false;
         }
         replication.image_version = image.version();
-        replication.is_sealed =
-            (image.links().mirror(topic.id)).is_some_and(|it| !it.is_fetching());
         replication.integrity.is_suspended = image
             .replica_states(key)
             .is_some_and(|it| it.awaits_rebuild(node))
@@ -155,13 +157,16 @@ impl<D: Disk> Partition<D> {
         last_known_ends.update(key, (&self.state.borrow(), role), image, partition);
         self.state.borrow_mut().set_tier(image.tier(key));
         let is_new_epoch = partition.leader_epoch > self.leader_epoch();
-        // The replica stays in its former epoch, without a role, until its log has been reset to the tier end.
-        let awaits_reset =
-            is_new_epoch && partition.leader == node && self.lacks_tier_end(&replication);
+        // The replica stays in its former epoch, without a role, until its log has been cut, or reset to the tier end.
+        let awaits_cut = self.prepare_cut(&mut replication, image);
+        let awaits_reset = is_new_epoch
+            && !awaits_cut
+            && partition.leader == node
+            && self.lacks_tier_end(&replication);
         if let Some(tiered) = &mut replication.tiered {
             tiered.awaits_reset = awaits_reset;
         }
-        let (leader, leader_epoch) = match awaits_reset {
+        let (leader, leader_epoch) = match awaits_cut || awaits_reset {
             true => (None, self.leader_epoch()),
             false => (
                 Some(partition.leader).filter(|leader| leader.0 >= 0),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::follower::Following;
 use super::gaps::LostRecords;
+use super::reversing::LinkState;
 use crate::partition::admission::truncated::TruncatedBatches;
 use crate::partition::leadership::Leadership;
 use crate::partition::replication::Watermarks;
@@ -23,8 +24,7 @@ pub(in crate::partition) struct RoleState {
     pub integrity: Integrity,
     /// See [`crate::partition::cut_off`].
     pub is_cut_off: bool,
-    /// Whether this is a mirror that accepts no more batches from its source.
-    pub is_sealed: bool,
+    pub link: LinkState,
     /// The watermarks at the last tick that woke the followers' fetches to send them.
     pub announced: Option<Watermarks>,
     /// Set if the topic is tiered and the node has an object store.

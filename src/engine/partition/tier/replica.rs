@@ -320,7 +320,9 @@ impl<D: Disk> Partition<D> {
 
     pub(super) fn cache_manifest(&self, manifest: &Arc<Manifest>) {
         let (stamp, known) = (manifest.stamp, self.known_manifest().map(|it| it.stamp));
-        let named = self.tier().and_then(|it| it.manifest);
+        // A manifest from before a reversal reaches beyond the tier end.
+        let tier = self.tier().filter(|it| manifest.end <= it.end.offset);
+        let named = tier.and_then(|it| it.manifest);
         if named.is_some_and(|it| it.generation == stamp.generation) && known < Some(stamp) {
             self.with_tiered(|it| it.manifest = Some(Arc::clone(manifest)));
         }

@@ -3,6 +3,7 @@
 
 mod comparison;
 mod lost_commits;
+mod lowering;
 mod retention;
 mod segment;
 mod sweep;
@@ -47,7 +48,8 @@ impl<D: Disk> Partition<D> {
         access: Access,
     ) -> Option<Duration> {
         let tier_end = self.tier().map_or(Offset::ZERO, |it| it.end.offset);
-        if access == Access::Read && tier_end < self.log_start() {
+        if (access == Access::Read && tier_end < self.log_start()) || self.link_state().is_frozen()
+        {
             return None;
         }
         let Some(tier) = self.tier() else {

@@ -128,6 +128,11 @@ impl Topics for KnownTopics {
         first.is_some_and(|first| *first > version)
     }
 
+    fn reversed_at(&self, name: &str) -> Option<ringmain_base::TimestampMs> {
+        let mirror = self.image.links().mirror(self.image.topic(name)?.id)?;
+        Some(ringmain_base::TimestampMs(mirror.cutover()?.at_ms))
+    }
+
     fn changed_since(&self, version: i64, count_max: usize) -> Option<Vec<Text>> {
         self.changes.borrow().since(version, count_max)
     }

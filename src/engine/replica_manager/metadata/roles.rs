@@ -1,10 +1,14 @@
 //! Gives the replicas of this shard their roles.
 
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
 use ringmain_base::log::warn;
 
 use crate::replica_manager::hooks::ReplicaEvent;
-use crate::replica_manager::{ReplicaManager, Store};
-use ringmain_base::PartitionKey;
+use crate::replica_manager::{Replica, ReplicaManager, Store};
+use ringmain_base::{PartitionKey, TimestampMs};
 use ringmain_cluster::reports::BrokerEpoch;
 use ringmain_storage::lost;
 
@@ -17,6 +21,8 @@ use ringmain_base::time::monotonic_now;
 use ringmain_io::executor;
 use ringmain_io::shard_disk::ShardDisk;
 use ringmain_storage::error::OpenFailure;
+
+const CUT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 impl ReplicaManager {
     /// `None` until this process has registered.
@@ -81,7 +87,7 @@ impl ReplicaManager {
         let mut budget = self.producer_budget();
         // One producer over the limit shows that the replay has exceeded the budget.
         budget.count_max += 1;
-        let was_mirror = self.0.applied.image().links().was_mirror(key);
+        let was_mirror = self.0.applied.image().links().began_as_mirror(key);
         let bound = ReplayBound::Budget(budget);
         // Boxed, or the futures nest deeper than the compiler allows.
         Box::pin(Partition::open(&store.storage, setup, bound, was_mirror)).await
@@ -128,7 +134,28 @@ impl ReplicaManager {
                 .is_behind
                 .update(|it| it || has_changed.is_none());
             self.observe(key, ReplicaEvent::Changing);
+            if partition.claim_cut() {
+                self.start_cut(partition);
+            }
             executor::yield_if_needed().await;
         }
+    }
+
+    /// Truncates a replica of a reversed topic in the background, and then gives it its role.
+    fn start_cut(&self, partition: Replica) {
+        let this = self.clone();
+        let cut = async move {
+            let key = partition.key();
+            while let Err(error) = partition.cut(TimestampMs::now()).await {
+                warn!(%error, dir = %partition.log().dir().display(), "cannot truncate a replica for its link; retrying");
+                executor::sleep(CUT_RETRY_PAUSE).await;
+                if !this.get(key).is_ok_and(|it| Rc::ptr_eq(&it, &partition)) {
+                    return;
+                }
+            }
+            this.assign_roles([key]).await;
+        };
+        let cut: Pin<Box<dyn Future<Output = ()>>> = Box::pin(cut);
+        executor::spawn_local(cut).detach();
     }
 }

@@ -1,5 +1,5 @@
 //! Asks each new leader that may lack committed records where its log ended, and rewinds the offsets of this shard's
-//! groups to that point.
+//! groups to that point. For a topic that `link reverse` has truncated, the metadata has that point.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::{Rc, Weak};
@@ -109,6 +109,16 @@ async fn check_topics(
         let Some(topic) = image.topic(&name) else {
             continue;
         };
+        if let Some(cutover) = image.links().mirror(topic.id).and_then(|it| it.cutover()) {
+            let cuts = cutover.cuts.iter().map(|(partition, cut)| Takeover {
+                partition: *partition,
+                leader_epoch: cutover.epoch,
+                log_end: cut.shared_end,
+                at: TimestampMs(cutover.at_ms),
+            });
+            let cuts = Vec::from_iter(cuts);
+            is_settled &= (all_hosted.iter()).all(|it| groups.rewind_offsets(it, &name, &cuts));
+        }
         let mut by_leader = BTreeMap::<NodeId, Vec<_>>::new();
         for (key, partition) in topic.keys().zip(&topic.partitions) {
             if image.may_lose_committed(topic, key)

@@ -62,6 +62,9 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
                 expired.by_time |= local.by_time;
             }
         }
+        if let Some(limit) = replica.retention_limit() {
+            expired.below = expired.below.min(limit);
+        }
         if expired.below > self.tier()?.start {
             self.commit_start(expired.below).await?;
             self.host.log_expiry(self.place.key, &expired);

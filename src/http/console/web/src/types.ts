@@ -464,7 +464,7 @@ export interface Reassignments {
 
 export type Goal = "repair" | "disk_space" | "rack_spread" | "leader_rack" | "balance";
 
-export type LinkStage = "copying" | "draining" | "sealed" | "promoted";
+export type LinkStage = "fenced" | "copying" | "draining" | "sealed" | "promoted";
 
 /** GET /v1/links gives {items} of these. */
 export interface Link {
