@@ -184,7 +184,7 @@ impl Survey {
             match treatment(&image, (name, link), phase, (&topic.name, topic.id)) {
                 Treatment::Follow(_) => drop(wanted.insert(topic.name.as_str(), topic)),
                 _ if replaced.contains(&topic.name) => {
-                    drop(wanted.insert(topic.name.as_str(), topic))
+                    _ = wanted.insert(topic.name.as_str(), topic)
                 }
                 _ if !matcher.matches(&topic.name) => {}
                 Treatment::Create(_) => drop(wanted.insert(topic.name.as_str(), topic)),

@@ -5,7 +5,7 @@ use super::*;
 const FENCE: &str = "acl add --deny User:* --operation write --topic";
 
 /// Resources without ACLs are open to everyone.
-fn authorizing() -> Pair {
+pub(super) fn authorizing() -> Pair {
     let settings = format!(
         "{SETTINGS}\"authorizer.class.name\" = \"org.apache.kafka.metadata.authorizer.StandardAuthorizer\"\n\
          \"allow.everyone.if.no.acl.found\" = true\n"

@@ -17,7 +17,7 @@ use ringmain_client::consumer::{
 use ringmain_client::producer::{OutgoingRecord, Producer, ProducerOptions};
 use ringmain_client::topic_description::replication_factor;
 use ringmain_client::topics::{EARLIEST, LATEST, all_of};
-use ringmain_client::{Cluster, NewTopic, TopicInfo};
+use ringmain_client::{ClientError, Cluster, NewTopic, TopicInfo};
 use ringmain_command::{Failure, print_notice};
 use ringmain_engine::partition::mirror::reversal::Query;
 use ringmain_protocol::batch::Compression;
@@ -50,14 +50,19 @@ pub(super) fn count(old: &mut Cluster, topic: &TopicPlan) -> Result<u64, Failure
 }
 
 /// Checks that [`keep`] may create and use the topic `name`.
-pub(super) fn check(old: &mut Cluster, topic: &TopicPlan, name: &str) -> Result<(), Failure> {
+pub(super) fn check(old: &mut Cluster, topic: &TopicPlan, name: &str) -> Result<(), ClientError> {
     match old.find_topic(name)? {
         Some(_) => Ok(()),
         None => create(old, topic, name, true),
     }
 }
 
-fn create(old: &mut Cluster, topic: &TopicPlan, name: &str, is_check: bool) -> Result<(), Failure> {
+fn create(
+    old: &mut Cluster,
+    topic: &TopicPlan,
+    name: &str,
+    is_check: bool,
+) -> Result<(), ClientError> {
     let origin = old.topic(&topic.name)?;
     let replicas = replication_factor(&origin).min(old.live_brokers()?.len());
     let mut configs = Vec::from_iter(SETTINGS.map(|it| (it.0.to_owned(), it.1.to_owned())));
@@ -72,10 +77,10 @@ fn create(old: &mut Cluster, topic: &TopicPlan, name: &str, is_check: bool) -> R
         configs: &configs,
     };
     let timeout_ms = i32::try_from(old.options().timeout.as_millis()).unwrap_or(i32::MAX);
-    Ok(match is_check {
+    match is_check {
         true => old.controller()?.check_new_topic(&new, timeout_ms),
         false => old.controller()?.create_topic(&new, timeout_ms),
-    }?)
+    }
 }
 
 /// Returns once all in-sync replicas of the topic `name` have every record to keep.
@@ -151,8 +156,10 @@ fn origins_in(
             let header = headers.filter(|it| it.0 == OFFSET_HEADER.as_bytes()).last();
             let offset = header.and_then(|it| str::from_utf8(it.1?).ok()?.parse::<i64>().ok());
             match (offset, runs.last_mut()) {
-                (Some(offset), Some(last)) if last.end == offset => last.end += 1,
-                (Some(offset @ 0..i64::MAX), _) => runs.push(offset..offset + 1),
+                (Some(offset), Some(last)) if last.end == offset => {
+                    last.end = offset.saturating_add(1)
+                }
+                (Some(offset), _) => runs.push(offset..offset.saturating_add(1)),
                 _ => {}
             }
         }

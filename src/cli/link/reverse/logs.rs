@@ -23,13 +23,15 @@ struct Exchange {
     pages: Option<(Page, Page)>,
 }
 
-impl Logs for &RefCell<Exchange> {
+struct Queued<'a>(&'a RefCell<Exchange>);
+
+impl Logs for Queued<'_> {
     type Error = std::convert::Infallible;
 
     async fn read(&mut self, query: Query) -> Result<(Page, Page), Self::Error> {
-        self.borrow_mut().query = Some(query);
+        self.0.borrow_mut().query = Some(query);
         let pages =
-            poll_fn(|_| (self.borrow_mut().pages.take()).map_or(Poll::Pending, Poll::Ready));
+            poll_fn(|_| (self.0.borrow_mut().pages.take()).map_or(Poll::Pending, Poll::Ready));
         Ok(pages.await)
     }
 }
@@ -42,11 +44,11 @@ pub(super) fn plan_all(
     let mut plans = BTreeMap::new();
     for (chunk, partitions) in partitions.chunks(PAGES_PER_REQUEST_MAX).enumerate() {
         let exchanges = Vec::from_iter(partitions.iter().map(|_| RefCell::<Exchange>::default()));
-        let start = |(at, mut exchange)| {
+        let start = |(at, exchange)| {
             let (_, _, terms): Asked<'_, Terms> = partitions[at];
             (
                 at,
-                Box::pin(async move { reversal::plan(&mut exchange, terms).await }),
+                Box::pin(async move { reversal::plan(&mut Queued(exchange), terms).await }),
             )
         };
         let mut running = Vec::from_iter(exchanges.iter().enumerate().map(start));
@@ -101,7 +103,8 @@ fn read_from_leaders(
         BTreeMap::<_, Vec<_>>::new(),
     );
     for (at, (topic, index, _)) in asked.iter().enumerate() {
-        let partitions = info.topic(topic).map_or(&[][..], |it| &it.partitions);
+        let found = info.topics.iter().find(|it| it.name == *topic);
+        let partitions = found.map_or(&[][..], |it| &it.partitions);
         let found = partitions.iter().find(|it| it.index == *index);
         let leader = found.and_then(|it| it.leader.as_deref());
         let leader = leader.ok_or_else(|| ClientError::no_leader(topic, *index))?;

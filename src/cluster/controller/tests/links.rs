@@ -1,5 +1,6 @@
 use super::*;
 use crate::controller::links::following::{SourceTopic, SourceTopics};
+use crate::controller::links::reversing::{Fencing, PartitionCut, TopicCut};
 use crate::controller::links::{self, LinkCommand, LinkReply};
 use crate::entries::{decode_entries, encode_entries};
 use crate::links::{PROMOTED_EPOCH, Phase, Seal, Stop};
@@ -188,4 +189,107 @@ fn a_new_link_abandons_the_producer_ids_that_were_allocated_before_it() {
         linked.run(create);
         assert_eq!(linked.0.next_producer_id(), first);
     }
+}
+
+impl Linked {
+    fn try_run(&mut self, command: &LinkCommand) -> Result<(), String> {
+        let decided = links::decide(&self.0, "l", command, &mut self.1);
+        decided.map(drop).map_err(|it| it.message)
+    }
+
+    /// `m` has been promoted, its link is deleted, and all nodes support reversals.
+    fn promoted() -> Self {
+        let mut this = Self::new();
+        this.0 = this.0.clone().at_metadata_level(5);
+        this.promote(true);
+        (0..2).for_each(|partition| this.seal(partition, 0));
+        this.run(LinkCommand::Delete);
+        this
+    }
+
+    fn epochs(&self) -> Vec<LeaderEpoch> {
+        let partitions = &self.0.topic("m").unwrap().partitions;
+        partitions.iter().map(|it| it.leader_epoch).collect()
+    }
+}
+
+fn fence(topics: &[&str]) -> LinkCommand {
+    LinkCommand::Fence(Box::new(Fencing {
+        spec: Default::default(),
+        source_cluster_id: "source".to_owned(),
+        topics: topics.iter().map(|it| (it.to_string(), id(7))).collect(),
+        security: [1].into(),
+        now: TimestampMs(5),
+    }))
+}
+
+fn cut(epochs: &[LeaderEpoch]) -> LinkCommand {
+    let partition = |epoch: &LeaderEpoch| PartitionCut {
+        leader_epoch: *epoch,
+        cut: None,
+        tier: None,
+        kept_below: None,
+    };
+    let topic = TopicCut {
+        topic: "m".to_owned(),
+        since_ms: None,
+        partitions: epochs.iter().map(partition).collect(),
+    };
+    LinkCommand::Cut(vec![topic], TimestampMs(6))
+}
+
+#[test]
+fn a_cut_needs_the_fence_and_the_leaders_that_were_compared() {
+    let mut linked = Linked::promoted();
+    let epochs = linked.epochs();
+    linked.run(fence(&[]));
+    assert!(
+        linked
+            .try_run(&cut(&epochs))
+            .unwrap_err()
+            .contains("has lost its fence")
+    );
+    linked.run(fence(&["m"]));
+    assert_eq!(linked.phase("m"), Phase::Fenced);
+    for other in [&[epochs[0], LeaderEpoch(3)][..], &epochs[..1]] {
+        assert!(
+            linked
+                .try_run(&cut(other))
+                .unwrap_err()
+                .contains("has had an election")
+        );
+    }
+    assert_eq!(linked.run(cut(&epochs)).len(), 1);
+    assert_eq!(linked.run(cut(&epochs)), []);
+    assert_eq!(linked.phase("m"), Phase::Copying);
+
+    linked.follow("m", 3);
+    assert_eq!(linked.epochs(), [LeaderEpoch(1_002_000_000); 3]);
+    linked.promote(true);
+    (0..3).for_each(|partition| linked.seal(partition, 1_002_000_000));
+    assert_eq!(linked.epochs(), [LeaderEpoch(1_004_000_000); 3]);
+    let topic = linked.0.topic("m").unwrap();
+    let began = [1, 2].map(|it| linked.0.links().began_as_mirror(topic.key(it)));
+    assert_eq!(began, [true, false]);
+}
+
+#[test]
+fn a_fence_is_lifted_without_a_change_of_the_topic() {
+    let failover = LinkCommand::Promote {
+        topics: Vec::new(),
+        is_failover: true,
+        keeps_local_offsets: false,
+    };
+    for command in [fence(&[]), LinkCommand::Abort(Vec::new()), failover] {
+        let mut linked = Linked::promoted();
+        linked.run(fence(&["m"]));
+        linked.run(command);
+        assert_eq!(linked.phase("m"), Phase::Promoted { partitions: 2 });
+        assert_eq!(linked.epochs(), [PROMOTED_EPOCH; 2]);
+    }
+}
+
+#[test]
+fn reversals_are_stored_as_level_5_first_wrote_them() {
+    super::assert_rewritten_alike("link-reversal-entries.json");
 }
