@@ -18,6 +18,7 @@ use ringmain_client::Cluster;
 use ringmain_client::reassignments::{
     Election, PARTITIONS_PER_REQUEST_MAX, Reassignment, TopicPartition,
 };
+use ringmain_cluster::controller::throttles::Throttle;
 use ringmain_cluster::planner::{Partition, Plan};
 use ringmain_command::{Failure, print_notice};
 use ringmain_status::balancing::of_blocked;
@@ -34,7 +35,7 @@ pub(super) struct MoveArgs {
     /// Show the moves without changing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Bytes per second that each node sends and receives for new replicas, such as 50MB
+    /// Bytes per second that each node sends and receives for new replicas until these moves end, such as 50MB
     #[arg(long, value_name = "RATE", value_parser = throttle::parse)]
     pub throttle: Option<Rate>,
     /// Make the moves even if they leave partitions in fewer racks
@@ -102,7 +103,9 @@ fn execute_once(
         // that is down stays with the controller, which will choose another.
         let is_up = |id| snapshot.layout.nodes.get(&id).is_some_and(|it| it.is_up);
         let is_taken_over = partition.is_automatic && running.adding().all(is_up);
-        targets.extend(is_taken_over.then_some((&partition.name, &running.target[..])));
+        // The cluster ties a throttle to the moves that are submitted with it.
+        let is_submitted = is_taken_over || (!partition.is_automatic && args.throttle.is_some());
+        targets.extend(is_submitted.then_some((&partition.name, &running.target[..])));
         let earlier = Awaited {
             change: running.clone(),
             is_automatic: partition.is_automatic && !is_taken_over,
@@ -137,8 +140,6 @@ fn execute_once(
     if !awaited.is_empty() {
         let targets = Vec::from_iter(targets.into_iter().map(|(name, it)| (name, Some(it))));
         is_done &= submit_and_wait(cluster, &targets, &awaited, args)?;
-    } else if let Some(rate) = args.throttle {
-        throttle::remove_leftover(cluster, rate)?;
     }
     let misled = scope
         .iter()
@@ -157,20 +158,14 @@ fn submit_and_wait(
     awaited: &BTreeMap<TopicPartition, Awaited>,
     args: &MoveArgs,
 ) -> Result<bool, Failure> {
-    let former = throttle::Former::read(cluster, args.throttle)?;
-    if let Some(rate) = args.throttle {
-        throttle::set(cluster, rate)?;
-    }
     if !args.json {
-        print_notice(&format!(
-            "moving {}; throttle: {}",
-            counted(awaited.len() as u64, "partition"),
-            args.throttle.unwrap_or(former.rate)
-        ));
+        let rate = args.throttle.map_or_else(|| throttle::get(cluster), Ok)?;
+        let count = counted(awaited.len() as u64, "partition");
+        print_notice(&format!("moving {count}; throttle: {rate}"));
     }
     let mut awaited = awaited.clone();
     let run = || {
-        submit(cluster, targets)?;
+        submit(cluster, targets, args.throttle)?;
         let running = cluster.with_failover(|it| it.home().reassignments())?;
         let is_outdated = |name: &TopicPartition, planned: &mut Awaited| {
             running.get(name).is_some_and(|it| planned.is_outdated(it))
@@ -179,14 +174,11 @@ fn submit_and_wait(
         submit(
             cluster,
             &Vec::from_iter(outdated.iter().map(|it| (it, None))),
+            None,
         )?;
         Ok::<_, Failure>((outdated.is_empty(), watch::wait(cluster, awaited)?))
     };
     let (is_current, ended) = run().inspect_err(|_| print_notice(watch::DETACHED))?;
-    if args.throttle.is_some() {
-        former.restore(cluster)?;
-    }
-    throttle::mention(throttle::get(cluster)?);
     ended.verify().map(|()| is_current)
 }
 
@@ -237,9 +229,11 @@ pub(super) fn check(
 pub(super) fn submit(
     cluster: &mut Cluster,
     targets: &[(&TopicPartition, Option<&[i32]>)],
+    rate: Option<Rate>,
 ) -> Result<(), Failure> {
+    let throttle = rate.map(|it| Throttle(it.bytes_per_second()));
     for chunk in targets.chunks(PARTITIONS_PER_REQUEST_MAX) {
-        cluster.with_failover(|it| it.home().reassign(chunk))?;
+        cluster.with_failover(|it| it.home().reassign(chunk, throttle))?;
     }
     Ok(())
 }

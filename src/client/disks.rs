@@ -38,6 +38,11 @@ impl DescribedDir {
         self.error_code == 0 && !self.details.as_ref().is_some_and(|it| it.is_cordoned)
     }
 
+    /// As in [`FileSystems::new`].
+    pub fn file_system(&self) -> Option<(u64, u64)> {
+        self.details.as_ref()?.device.zip(self.total_bytes)
+    }
+
     pub fn is_full(&self) -> bool {
         self.usable_bytes == Some(0) || self.details.as_ref().is_some_and(|it| it.is_full)
     }
@@ -53,7 +58,7 @@ pub fn file_systems<'a>(dirs: impl IntoIterator<Item = &'a DescribedDir>) -> Fil
             released_bytes: details.map_or(0, |it| it.released_bytes),
             ..Dir::new(total, reserved_bytes, free, dir.takes_replicas())
         });
-        (known.unwrap_or_default(), details.and_then(|it| it.device))
+        (known.unwrap_or_default(), dir.file_system())
     });
     FileSystems::new(&Vec::from_iter(described))
 }

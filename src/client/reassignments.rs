@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use kafka_protocol::ResponseError::{
     ElectionNotNeeded, EligibleLeadersNotAvailable, NoReassignmentInProgress,
-    PreferredLeaderNotAvailable, UnknownTopicOrPartition,
+    PreferredLeaderNotAvailable, UnknownTopicOrPartition, UnsupportedVersion,
 };
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -21,6 +22,7 @@ use super::error::ClientError;
 use super::metadata::read_brokers;
 use super::responses::Status;
 use super::topics::topic_name;
+use ringmain_cluster::controller::throttles::{TAG, Throttle};
 use ringmain_protocol::wire::{Reader, WireError};
 
 /// Keeps a request and its metadata entry well below the brokers' limits.
@@ -81,11 +83,33 @@ impl Client {
         Ok(running)
     }
 
-    /// Sets each partition's target replicas; `None` cancels. Partitions that no longer exist are skipped.
+    /// Sets each partition's target replicas; `None` cancels. Partitions that no longer exist are skipped. The
+    /// throttle lasts until these moves have ended.
     pub fn reassign(
         &mut self,
         targets: &[(&TopicPartition, Option<&[i32]>)],
+        throttle: Option<Throttle>,
     ) -> Result<(), ClientError> {
+        // Kafka and earlier releases would ignore the throttle, and copy at full speed.
+        if throttle.is_some() && !self.alter_reassignments(&[], throttle)? {
+            return Err(ClientError::Refused {
+                what: format!("{} cannot end a throttle with its moves", self.address()),
+                code: UnsupportedVersion.code(),
+                reason:
+                    "that needs Ringmain 0.6.0; leave out --throttle. With an earlier release, \
+                         `ringmain cluster reassignments --throttle RATE` sets a lasting one"
+                        .to_owned(),
+            });
+        }
+        self.alter_reassignments(targets, throttle).map(drop)
+    }
+
+    /// Returns whether the broker has accepted a throttle.
+    fn alter_reassignments(
+        &mut self,
+        targets: &[(&TopicPartition, Option<&[i32]>)],
+        throttle: Option<Throttle>,
+    ) -> Result<bool, ClientError> {
         let topics = targets.chunk_by(|a, b| a.0.0 == b.0.0).map(|topic| {
             let partitions = topic.iter().map(|((_, index), target)| {
                 ReassignablePartition::default()
@@ -96,21 +120,29 @@ impl Client {
                 .with_name(topic_name(&topic[0].0.0))
                 .with_partitions(partitions.collect())
         });
-        let request = AlterPartitionReassignmentsRequest::default().with_topics(topics.collect());
+        let mut request =
+            AlterPartitionReassignmentsRequest::default().with_topics(topics.collect());
+        let field = throttle.map(|it| (TAG, Bytes::copy_from_slice(&it.to_bytes())));
+        request.unknown_tagged_fields.extend(field);
+        let mut is_throttled = false;
         let (status, results) =
             self.call_and_read(ApiKey::AlterPartitionReassignments, 0, &request, |reader| {
-                Ok((
-                    Status::read(reader)?,
-                    read_partitions(reader, Status::read)?,
-                ))
+                let status = Status::read(reader)?;
+                let results = read_partitions(reader, Status::read)?;
+                reader.read_tagged_fields(true, |tag, _| {
+                    is_throttled |= tag == TAG.unsigned_abs();
+                    Ok(())
+                })?;
+                Ok((status, results))
             })?;
         status.check("cannot change reassignments", &[])?;
-        results.iter().try_for_each(|((topic, index), status)| {
+        for ((topic, index), status) in &results {
             status.check(
                 &format!("cannot change the reassignment of {topic}-{index}"),
                 &[UnknownTopicOrPartition, NoReassignmentInProgress],
-            )
-        })
+            )?;
+        }
+        Ok(is_throttled)
     }
 
     fn elect_leaders(

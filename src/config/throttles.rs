@@ -2,6 +2,8 @@
 
 use super::layers::BrokerSettings;
 
+pub const REASSIGNMENT_RATE: &str = "ringmain.reassignment.throttled.rate";
+
 /// In bytes per second; `None` is no limit.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Throttles {
@@ -18,7 +20,7 @@ impl Throttles {
         Self {
             leader: rate("leader.replication.throttled.rate"),
             follower: rate("follower.replication.throttled.rate"),
-            reassignment: rate("ringmain.reassignment.throttled.rate"),
+            reassignment: rate(REASSIGNMENT_RATE),
             disk_move: rate(super::dir_moves::MOVE_RATE),
         }
     }

@@ -64,7 +64,7 @@ fn text(settings: &BrokerSettings, name: &str) -> Option<String> {
 }
 
 /// Whether topics may be tiered.
-pub(super) fn has_store(settings: &BrokerSettings) -> bool {
+pub fn has_store(settings: &BrokerSettings) -> bool {
     let is_enabled = settings.reader().boolean(SYSTEM_ENABLE);
     text(settings, URL).is_some() && (is_enabled || !settings.is_explicit(SYSTEM_ENABLE))
 }

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 pub(crate) use heartbeats::Heartbeats;
 use ringmain_base::{TimestampMs, TopicId};
+use ringmain_cluster::controller::tier_stores::check_start_without_store;
 use ringmain_cluster::controller::tiers::TierRequest;
 use ringmain_cluster::image::tiers::Purge;
 use ringmain_cluster::{MetadataImage, TopicImage};
@@ -53,13 +54,8 @@ pub fn prepare(
     config: &BrokerConfig,
     image: &MetadataImage,
 ) -> Result<Option<Heartbeats>, String> {
-    let tiered = image.topics().find(|it| is_tiered(&it.overrides));
     let Some(bucket) = bucket else {
-        return tiered.map_or(Ok(None), |topic| Err(format!(
-            "the topic `{}` is tiered, and this node has no object store; set `{URL}` as on the other nodes, \
-             and do not set `remote.log.storage.system.enable` to false",
-            topic.name
-        )));
+        return check_start_without_store(image).map(|()| None);
     };
     let stored = WriterFile::load(&config.data_dir);
     let url = bucket.url().trim_end_matches('/');
@@ -69,7 +65,8 @@ pub fn prepare(
     file.notice_copy(&config.data_dir);
     if file.url != url {
         file.url = url.to_owned();
-        file.may_be_unshared = tiered.is_none() && bucket.seems_new();
+        file.may_be_unshared =
+            !image.topics().any(|it| is_tiered(&it.overrides)) && bucket.seems_new();
         if file.may_be_unshared {
             bucket.create().map_err(unusable)?;
             info!(url, "created a new object store");

@@ -18,6 +18,8 @@ pub struct DirDetails {
     pub is_full: bool,
     /// The device number of its file system. The directories of a node that have the same one share their space.
     pub device: Option<u64>,
+    /// Identifies the running kernel. Nodes that have the same one can compare their device numbers.
+    pub boot_id: Option<String>,
     /// The part of the total size that the file system keeps for root.
     pub reserved_bytes: u64,
     /// The broker refuses appends when less than about this is free.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::broker::Broker;
 use super::settings::SESSION_TIMEOUT;
 use super::world::World;
-use ringmain_base::NodeId;
+use ringmain_base::{NodeId, PartitionKey};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::balancing::Balancer;
 use ringmain_cluster::balancing::reports::{LoadReport, ReplicaLoad, Reporter};
@@ -42,8 +42,14 @@ impl BalancingPlan {
     }
 }
 
-/// For each node: since when it is fenced, and its longest such time before.
-pub type Absences = BTreeMap<NodeId, (Option<Duration>, Duration)>;
+/// Since when each is absent, and its longest such time before.
+pub type Absences = BTreeMap<Absent, (Option<Duration>, Duration)>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Absent {
+    Node(NodeId),
+    SecondCopy(PartitionKey),
+}
 
 impl Broker {
     pub fn start_balancing(self: &Rc<Self>) {
@@ -116,10 +122,13 @@ impl World {
             return;
         };
         let (mut absences, now) = (self.absences.borrow_mut(), self.clock.now());
-        for broker in image.brokers() {
-            let (since, longest) = absences.entry(broker.id).or_default();
+        let nodes = image.brokers().map(|it| (Absent::Node(it.id), it.fenced));
+        let partitions = image.topics().flat_map(|it| it.keys().zip(&it.partitions));
+        let copies = partitions.map(|(key, it)| (Absent::SecondCopy(key), it.isr.len() <= 1));
+        for (subject, is_absent) in nodes.chain(copies) {
+            let (since, longest) = absences.entry(subject).or_default();
             *longest = since.map_or(*longest, |it| (now - it).max(*longest));
-            *since = broker.fenced.then(|| since.unwrap_or(now));
+            *since = is_absent.then(|| since.unwrap_or(now));
         }
         let mut incoming = BTreeMap::<NodeId, usize>::new();
         for (key, running, automatic) in image.automatic_moves() {
@@ -159,7 +168,16 @@ impl World {
                 );
             }
             // The controller counts from the last heartbeat, which comes before the fencing.
-            let is_dead = |it: &NodeId| absences[it].1 + 2 * SESSION_TIMEOUT >= NODE_TIMEOUT;
+            let is_long = |it: Absent| absences[&it].1 + 2 * SESSION_TIMEOUT >= NODE_TIMEOUT;
+            // A replica may become usable again while the move that replaces it runs.
+            let is_unusable = |it: &NodeId| {
+                before.is_some_and(|running| !running.target.contains(it))
+                    || former.unusable_replicas(key).contains(it)
+                    || image.unusable_replicas(key).contains(it)
+            };
+            let is_dead = |it: &NodeId| {
+                is_long(Absent::Node(*it)) || (is_long(Absent::SecondCopy(key)) && is_unusable(it))
+            };
             let mut removed = original.iter().filter(|it| !target.contains(it));
             assert!(
                 goal != Goal::Repair || target == original || removed.any(is_dead),

@@ -23,7 +23,7 @@ use ringmain_cluster::reports::{BrokerEpoch, Incarnation, IsrChange};
 use ringmain_cluster::store::sim::SimFiles;
 use ringmain_cluster::store::{MetadataFiles, SnapshotPolicy};
 use ringmain_cluster::{ControlHandle, ControllerContext, Defaults, control_channel};
-use ringmain_config::{BrokerConfig, Endpoint};
+use ringmain_config::{BrokerConfig, Endpoint, tier};
 use ringmain_engine::shard::SharedQuorumContact;
 use ringmain_io::local::Gate;
 use ringmain_io::sim::end_process;
@@ -70,7 +70,10 @@ impl Control {
             seed: world.next_seed(),
         };
         let quorum = Quorum::open(files, settings, now).unwrap();
-        let static_entries = config.settings.static_entries.clone();
+        let mut static_entries = config.settings.static_entries.clone();
+        if world.plan.is_tiered {
+            static_entries.insert(tier::URL.to_owned(), "file:///simulated".to_owned());
+        }
         let (deleted_topics, last_id) = (quorum.deleted_topics(), Arc::clone(&world.last_topic_id));
         let context = ControllerContext::permissive(Defaults::default(), move || {
             TopicId(uuid::Uuid::from_u64_pair(

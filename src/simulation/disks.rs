@@ -117,7 +117,12 @@ impl Broker {
             .unwrap();
         }
         let dirs = match world.plan.disk_count {
-            1 => Arc::new(LogDirs::single(String::new(), DATA_DIR.into(), shard_count)),
+            1 => Arc::new(LogDirs::single(
+                String::new(),
+                DATA_DIR.into(),
+                None,
+                shard_count,
+            )),
             _ => self.prepare_two(shard_count, image, deleted),
         };
         for (index, dir) in dirs.online() {

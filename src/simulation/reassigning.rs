@@ -13,7 +13,7 @@ impl World {
     pub fn reassign(&self, via_node: NodeId, key: PartitionKey, target: Option<Vec<NodeId>>) {
         let request = Reassignments {
             targets: [(key, target)].into(),
-            keeps_replication_factor: false,
+            ..Reassignments::default()
         };
         self.on_broker(via_node, 0, |broker| {
             broker.handle(Event::Request(Request::Reassign(

@@ -233,7 +233,7 @@ pub fn of_blocked(blocked: &Blocked, commands: &Commands) -> Problem {
     let node = blocked.node.unwrap_or(-1);
     let goal = match blocked.goal {
         Goal::Repair => {
-            format!("The replicas of {count} on the dead node {node} cannot be rebuilt")
+            format!("The offline replicas of {count} on node {node} cannot be rebuilt")
         }
         Goal::DiskSpace => format!("A nearly full disk of node {node} cannot be relieved"),
         Goal::RackSpread => format!("{count} cannot be spread over the racks"),

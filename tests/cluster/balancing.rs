@@ -206,7 +206,7 @@ fn leaders_stay_in_their_racks_and_a_blocked_repair_says_why() {
     wait_status(
         &cluster,
         &[
-            "12 partitions on the dead node 3 cannot be rebuilt",
+            "offline replicas of 12 partitions on node 3 cannot be rebuilt",
             "Add a node",
         ],
     );

@@ -9,6 +9,7 @@ use rdkafka::Message;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::{Value, json};
 
+use crate::balancing::{FAST, replicas};
 use crate::clients::{self, Deliveries};
 use crate::harness::node::{ADMIN_PORT, Node};
 use crate::harness::requests::{NO_LEADER, sorted};
@@ -175,6 +176,37 @@ fn a_failed_disk_takes_only_its_replicas_offline_and_its_replacement_is_rebuilt(
     cluster.revive();
     writer.assert_consumed(&cluster);
     cluster.stop_and_compare(&[]);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_last_copy_beside_a_failed_disk_gets_a_second_and_the_disk_keeps_its_files() {
+    let Some(mut cluster) = start(1, &[FAST]) else {
+        return;
+    };
+    let mut writer = Writer::new(&cluster);
+    let [spared, affected] = create_on_each_disk(&cluster, "pair", &[1, 2]);
+    cluster.write(&affected, "kept");
+    let folder = (cluster[1].second_disk().path()).join(format!("{affected}-0"));
+
+    cluster[1].second_disk().fail();
+    writer.write();
+    cluster[1].wait_for_disk("failed", true);
+    cluster[1].second_disk_mut().remount();
+    cluster.wait_state(&affected, 2, &[2, 3]);
+    cluster.wait_reassigned();
+    assert_eq!(replicas(&cluster, &affected), [[3, 2]]);
+    assert_eq!(replicas(&cluster, &spared), [[1, 2]]);
+    cluster[2].stop();
+    cluster.wait_state(&affected, 3, &[3]);
+    assert_eq!(cluster.read(&affected), ["kept"]);
+    assert!(folder.join("partition.metadata").exists());
+
+    cluster[2].start();
+    cluster[1].stop();
+    cluster.revive();
+    cluster.wait_healthy();
+    writer.assert_consumed(&cluster);
 }
 
 #[test]

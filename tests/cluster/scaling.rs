@@ -129,7 +129,7 @@ fn running_moves_are_shown_cancelled_and_watched() {
 
 #[test]
 #[ignore = "gate, release"]
-fn a_second_run_removes_the_throttle_of_an_interrupted_command() {
+fn a_commands_throttle_ends_with_its_moves_and_the_operators_stays() {
     let cluster = Cluster::start(&[]);
     cluster.create("t", &[1], &[]);
     for _ in 0..4 {
@@ -151,9 +151,42 @@ fn a_second_run_removes_the_throttle_of_an_interrupted_command() {
     cluster.run("cluster reassignments --throttle 500MB");
     cluster.run(&alter(3, "1GB"));
     assert_throttle(json!(500_000_000));
-    // This is also the state after the moves of an interrupted command have ended without it.
-    cluster.run(&alter(3, "500MB"));
-    assert_throttle(Value::Null);
+    for line in [alter(3, "500MB"), alter(2, "500MB"), alter(3, "500MB")] {
+        cluster.run(&line);
+        assert_throttle(json!(500_000_000));
+    }
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn the_throttle_of_an_interrupted_command_ends_while_other_moves_go_on() {
+    let mut cluster = Cluster::start(&[]);
+    cluster.add_node(3).set("process.roles", "broker");
+    cluster.revive();
+    for topic in ["own", "other"] {
+        cluster.create(
+            topic,
+            &[1],
+            &[("leader.replication.throttled.replicas", "*")],
+        );
+        cluster.write(topic, "kept");
+    }
+    cluster[4].stop();
+    assert_eq!(cluster[1].reassign("other", 0, Some(&[4])), 0);
+    // Kafka's throttle holds the command's move until the command is gone.
+    cluster[1].set_throttle("leader.replication.throttled.rate", Some(0));
+    let rate = || cluster.json("cluster reassignments")["throttle_bytes_per_s"].take();
+    let killed = Background::start(&cluster, 1, "topic move own --to 2 --throttle 9MB");
+    wait_equal("the command's throttle", json!(9_000_000), rate);
+    drop(killed);
+    cluster[1].set_throttle("leader.replication.throttled.rate", None);
+    // Unlike a list of the reassignments, this request leaves it to the controller to end the throttle.
+    wait_equal("the rate's source", json!("default"), || {
+        let line = "config get ringmain.reassignment.throttled.rate --broker 1";
+        cluster.json(line)[0]["source"].take()
+    });
+    cluster.wait_state("own", 2, &[2]);
+    assert_eq!(cluster[1].reassignments(), [[vec![4], vec![1]]]);
 }
 
 #[test]

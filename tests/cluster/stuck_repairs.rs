@@ -1,5 +1,7 @@
 //! Repairs and commands beside damage, throttles, several dead nodes, lost racks and full disks.
 
+use std::process::Command;
+
 use serde_json::{Value, json};
 
 use crate::balancing::{FAST, replicas, wait_status};
@@ -8,7 +10,7 @@ use crate::harness::background::Background;
 use crate::harness::disk::{FIRST_RECORD, flip};
 use crate::harness::node::ADMIN_PORT;
 use crate::harness::{Cluster, wait_equal, wait_for, wait_until};
-use crate::power::filesystem::is_unavailable;
+use crate::power::filesystem::{Kind, is_unavailable, lacks};
 use crate::repair::{SMALL_SEGMENTS, assert_consumed, write_segments};
 use crate::scaling::assert_refused;
 use crate::support::batch::Batch;
@@ -244,22 +246,7 @@ fn two_directories_on_one_file_system_count_once_and_a_full_one_ends_the_command
     cluster[2].mount_disk(512 << 20);
     let first = cluster[2].data_dir.display().to_string();
     cluster[2].set("log.dirs", &format!("{first},{first}-2"));
-    cluster.revive();
-    for topic in (0..10).map(|it| format!("t-{it}")) {
-        cluster.create(&topic, &[1], &[]);
-        (0..12).for_each(|_| _ = cluster.append(&topic, &Batch::sized(1, 900_000)));
-    }
-    // Half of the replicas would fit beside the reserve.
-    let free = || cluster[2].disk_status()["free_bytes"].as_u64().unwrap();
-    let (used, usable) = cluster[2].disk_use();
-    cluster[2].take_space(usable - used - (105 << 20));
-    wait_until("the measurement", || free() < 110 << 20);
-    assert_refused(
-        &cluster,
-        "cluster decommission 1",
-        "node 2 lacks the disk space",
-    );
-    assert_eq!(cluster[1].status()["cordoned_brokers"], json!([]));
+    assert_no_room_for_node_1(&mut cluster, 2);
 
     cluster[1].set_throttle(THROTTLE, Some(0));
     let mut moving = Background::start(&cluster, 1, "topic move t-0 --to 2");
@@ -268,4 +255,59 @@ fn two_directories_on_one_file_system_count_once_and_a_full_one_ends_the_command
     cluster[2].fill_disk();
     wait_views(&cluster, |it| it["waits_for"] == "disk_space");
     assert_eq!(moving.exit_code(), Some(1));
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn two_subvolumes_of_one_btrfs_count_once() {
+    if lacks(&skip::current_test(), Kind::FreshBtrfs) {
+        return;
+    }
+    let mut cluster = configure("aa", &[("ringmain.rebalance.mode", "off")]);
+    cluster[2].mount_disk_as(Kind::FreshBtrfs, 1 << 30);
+    let first = cluster[2].data_dir.display().to_string();
+    let dirs = [first.clone(), first + "-2"];
+    for dir in &dirs {
+        let created = Command::new("btrfs")
+            .args(["subvolume", "create", dir])
+            .output();
+        assert!(created.unwrap().status.success());
+    }
+    cluster[2].set("log.dirs", &dirs.join(","));
+    assert_no_room_for_node_1(&mut cluster, 2);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn two_nodes_on_one_file_system_count_its_space_once() {
+    if is_unavailable(&skip::current_test(), false) {
+        return;
+    }
+    let mut cluster = configure("aaa", &[("ringmain.rebalance.mode", "off")]);
+    // The last node is dropped last, and can then unmount its disk.
+    cluster[3].mount_disk(768 << 20);
+    let beside = cluster[3].data_dir.with_file_name("beside");
+    cluster[2].set("log.dirs", &beside.display().to_string());
+    cluster[2].data_dir = beside;
+    assert_no_room_for_node_1(&mut cluster, 3);
+}
+
+/// Starts the cluster, and fills node 1. The other nodes must be on the file system that `owner` has mounted.
+fn assert_no_room_for_node_1(cluster: &mut Cluster, owner: i32) {
+    cluster.revive();
+    for topic in (0..10).map(|it| format!("t-{it}")) {
+        cluster.create(&topic, &[1], &[]);
+        (0..12).for_each(|_| _ = cluster.append(&topic, &Batch::sized(1, 900_000)));
+    }
+    // Half of the replicas would fit beside the reserve.
+    let free = || cluster[owner].disk_status()["free_bytes"].as_u64().unwrap();
+    let (used, usable) = cluster[owner].disk_use();
+    cluster[owner].take_space(usable - used - (105 << 20));
+    wait_until("the measurement", || free() < 110 << 20);
+    assert_refused(
+        cluster,
+        "cluster decommission 1",
+        "node 2 lacks the disk space",
+    );
+    assert_eq!(cluster[1].status()["cordoned_brokers"], json!([]));
 }

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use crate::clients;
 use crate::harness::disk::flip;
-use crate::harness::node::Node;
+use crate::harness::node::{CLIENT_PORT, Node};
 use crate::harness::object_store::{ObjectStore, SECRET};
 use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
 use crate::last_epochs::{Fetched, fetch_after};
@@ -747,4 +747,36 @@ fn a_node_without_its_store_does_not_start() {
         "{}",
         cluster[1].log()
     );
+}
+
+#[test]
+#[ignore = "gate"]
+fn no_topic_is_tiered_beside_a_broker_without_a_store() {
+    let (mut cluster, store) = start(3, directory);
+    cluster.create("plain", &[1, 2, 3], &[]);
+    cluster[3].stop();
+    cluster[3].unset("ringmain.tier.url");
+    cluster[3].start();
+    cluster.wait_healthy();
+    let bootstrap = cluster[1].address(CLIENT_PORT);
+    for line in ["topic create t", "topic alter plain"] {
+        let line = format!("{line} -c remote.storage.enable=true --bootstrap {bootstrap}");
+        let refusal = failure_of(&cluster, &line);
+        assert!(
+            refusal.contains("broker 3 has no object store"),
+            "{refusal}"
+        );
+    }
+    cluster[3].stop();
+    store.configure(&mut cluster[3]);
+    cluster[3].start();
+
+    // The node's stored metadata lacks the topic when it starts without its store.
+    cluster[3].stop();
+    cluster.run("topic alter plain -c remote.storage.enable=true");
+    cluster[3].unset("ringmain.tier.url");
+    cluster[3].spawn();
+    assert!(matches!(cluster[3].wait_exit(), Some(1 | 2)));
+    cluster[3].wait_log(&["`plain` is tiered, and this node has no object store"]);
+    cluster.wait_state("plain", 1, &[1, 2]);
 }

@@ -72,6 +72,7 @@ pub fn run(args: &ReassignmentsArgs) -> Result<(), Failure> {
         submit(
             &mut cluster,
             &running.keys().map(|it| (it, None)).collect::<Vec<_>>(),
+            None,
         )?;
     }
     if let Some(rate) = args.throttle {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::Failure;
 use ringmain_base::compact::CollectCompact;
 use ringmain_client::disks::{DescribedDir, file_systems};
-use ringmain_client::reassignment_progress::{find_partition, progress};
+use ringmain_client::reassignment_progress::find_partition;
 use ringmain_client::reassignments::{Reassignment, Reassignments, TopicPartition};
 use ringmain_client::{ClientError, Cluster, ClusterInfo};
 use ringmain_cluster::planner::{Layout, Node, Partition, Plan, Stored};
@@ -49,18 +49,6 @@ impl Snapshot {
     /// The disk use at which only the node's reserve is free, so that it takes no more records.
     pub(crate) fn full_percent(&self, node: i32) -> u64 {
         self.full_percents.get(&node).copied().unwrap_or(100)
-    }
-
-    /// Whether any reassignment is running that the controller has not started.
-    pub(crate) fn has_requested_moves(cluster: &mut Cluster) -> Result<bool, Failure> {
-        let running = cluster.with_failover(|it| it.home().reassignments())?;
-        if running.is_empty() {
-            return Ok(false);
-        }
-        let info = cluster.with_failover(|it| it.info())?;
-        Ok(progress(cluster, &info, &running)
-            .iter()
-            .any(|it| !it.is_automatic))
     }
 
     /// Includes a replica that is still being removed.
@@ -158,6 +146,8 @@ fn read_disks(
     layout: &mut Layout,
 ) -> Result<Disks, ClientError> {
     let mut disks = Disks::default();
+    // The nodes that take replicas on each file system of each host.
+    let mut users = BTreeMap::<_, BTreeSet<i32>>::new();
     for broker in &info.brokers {
         let dirs = cluster.broker(&broker.address)?.describe_dirs()?;
         let node = layout.nodes.entry(broker.id).or_default();
@@ -170,6 +160,12 @@ fn read_disks(
         let full_percent = dirs.iter().filter_map(full_percent_of).min();
         (disks.full_percents).extend(full_percent.map(|it| (broker.id, it)));
         for (dir, described) in dirs.into_iter().enumerate() {
+            let host = described.details.as_ref().and_then(|it| it.boot_id.clone());
+            if let Some(shared) = host.zip(described.file_system())
+                && described.takes_replicas()
+            {
+                users.entry(shared).or_default().insert(broker.id);
+            }
             for (name, size_bytes) in described.replicas {
                 disks.stored.entry(name).or_default().push(Stored {
                     node: broker.id,
@@ -181,6 +177,11 @@ fn read_disks(
             let automatic = reassigning.filter(|it| it.is_automatic);
             (disks.automatic).extend(automatic.map(|it| (it.topic, it.partition)));
         }
+    }
+    for (id, node) in &mut layout.nodes {
+        let sharing = users.values().filter(|it| it.contains(id)).flatten();
+        let neighbours = BTreeSet::from_iter(sharing.copied().filter(|it| it != id));
+        node.neighbours = Vec::from_iter(neighbours);
     }
     Ok(disks)
 }

@@ -4,13 +4,11 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::snapshot::Snapshot;
 use ringmain_base::units::{parse_bytes, show_bytes};
 use ringmain_client::Cluster;
 use ringmain_client::configs::Resource;
-use ringmain_command::{Failure, print_notice};
-
-const SETTING: &str = "ringmain.reassignment.throttled.rate";
+use ringmain_command::Failure;
+use ringmain_config::throttles::REASSIGNMENT_RATE as SETTING;
 
 /// In bytes per second; `None` if the cluster has no dynamic default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -47,6 +45,7 @@ pub fn get(cluster: &mut Cluster) -> Result<Rate, Failure> {
     Ok(Rate(value.and_then(|it| it.parse().ok())))
 }
 
+/// Sets a throttle that stays until it is changed.
 pub fn set(cluster: &mut Cluster, rate: Rate) -> Result<(), Failure> {
     // Kafka would store the unknown setting, and copy at full speed.
     if cluster.broker_setting(SETTING)?.is_none() {
@@ -59,57 +58,4 @@ pub fn set(cluster: &mut Cluster, rate: Rate) -> Result<(), Failure> {
         it.home()
             .set_config(Resource::BrokerDefault, SETTING, value.as_deref())
     })?)
-}
-
-/// The throttle that was set before a command's `--throttle`.
-pub(super) struct Former {
-    pub rate: Rate,
-    /// Whether another command seems to have set it, for its own moves only. The setting does not say who has set it.
-    is_leftover: bool,
-}
-
-impl Former {
-    /// Must be called before the command submits its moves.
-    pub fn read(cluster: &mut Cluster, requested: Option<Rate>) -> Result<Self, Failure> {
-        let rate = get(cluster)?;
-        let is_leftover = rate.0.is_some()
-            && requested.is_some()
-            && (requested == Some(rate) || Snapshot::has_requested_moves(cluster)?);
-        Ok(Self { rate, is_leftover })
-    }
-
-    /// Keeps the present throttle while the moves of other commands are running.
-    pub fn restore(&self, cluster: &mut Cluster) -> Result<(), Failure> {
-        if Snapshot::has_requested_moves(cluster)? {
-            return Ok(());
-        }
-        if !self.is_leftover {
-            return set(cluster, self.rate);
-        }
-        set(cluster, Rate(None))?;
-        print_notice(&format!(
-            "removed the throttle of {}, which an earlier command seems to have left; \
-             `ringmain cluster reassignments --throttle RATE` sets one again",
-            self.rate
-        ));
-        Ok(())
-    }
-}
-
-/// For a command that has nothing to move, because the moves of its interrupted run may have ended without it.
-pub(super) fn remove_leftover(cluster: &mut Cluster, requested: Rate) -> Result<(), Failure> {
-    let former = Former::read(cluster, Some(requested))?;
-    match former.is_leftover {
-        true => former.restore(cluster),
-        false => Ok(()),
-    }
-}
-
-/// A throttle that outlasts the moves may have been left by a command that was killed.
-pub(crate) fn mention(rate: Rate) {
-    if rate.0.is_some() {
-        print_notice(&format!(
-            "the throttle of {rate} stays; `ringmain cluster reassignments --throttle off` removes it"
-        ));
-    }
 }

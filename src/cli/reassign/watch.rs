@@ -12,7 +12,7 @@ use ringmain_client::{BrokerInfo, ClientError, Cluster, ClusterInfo};
 use ringmain_cluster::balancing::progress::Wait;
 use ringmain_command::{Failure, print_notice, watch};
 
-pub(crate) const DETACHED: &str = "submitted moves go on, and a throttle stays; `ringmain cluster reassignments` watches, throttles or cancels them";
+pub(crate) const DETACHED: &str = "submitted moves go on, with their throttle; `ringmain cluster reassignments` watches, throttles or cancels them";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The first pause. It doubles up to [`POLL_INTERVAL`], so that small moves return at once.

@@ -176,6 +176,7 @@ impl Balancer {
         self.timers.down_for(node, seen.now) > config.destination_timeout()
             || seen.image.is_cordoned(node)
             || seen.image.is_disk_full(node)
+            || seen.image.unusable_replicas(key).contains(&node)
             || dir.is_some_and(|it| it.exceeds(config.disk.repair()))
     }
 
@@ -215,11 +216,15 @@ impl Balancer {
             true => timers.overdue(now, config, after_outage),
             false => BTreeSet::new(),
         };
-        let is_needed =
-            !timers.overdue(now, config, false).is_empty() || !timers.nearly_full.is_empty();
+        let has_unusable = (timers.last_copies(seen, config).into_iter())
+            .any(|key| !image.unusable_replicas(key).is_empty());
+        let is_needed = has_unusable
+            || !timers.overdue(now, config, false).is_empty()
+            || !timers.nearly_full.is_empty();
         let goals = Goals {
             dead_nodes: overdue(may_copy, true),
             silent_nodes: overdue(may_rescue, false),
+            replaces_unusable: may_rescue && has_unusable,
             spreads: may_copy && has_several_racks(image) && timers.are_nodes_steady(now, config),
             balances: may_copy && mode == Mode::Continuous && timers.is_settled(now, config),
         };
@@ -237,6 +242,7 @@ impl Balancer {
         if is_ordered
             && !(may_copy && is_needed)
             && goals.silent_nodes.is_empty()
+            && !goals.replaces_unusable
             && (is_balanced || !optimizes)
             && image.automatic_moves().next().is_none()
         {

@@ -51,7 +51,12 @@ impl Survey {
         (seen.image.topics()).for_each(|topic| this.add_topic(&seen.image, topic, timers));
         for key in timers.last_copies(seen, config) {
             if let Some(index) = this.index_of(key) {
-                this.layout.partitions[index].needs_second_copy = true;
+                let (partition, unusable) = (
+                    &mut this.layout.partitions[index],
+                    seen.image.unusable_replicas(key),
+                );
+                partition.needs_second_copy = true;
+                partition.unusable = unusable.iter().map(|it| it.0).collect();
             }
         }
         this.add_nodes(seen, timers, relieves);
@@ -82,6 +87,7 @@ impl Survey {
                 is_automatic: running.is_some_and(|it| it.automatic.is_some()),
                 pinned: pinned.or_else(|| timers.pin_of(key)),
                 needs_second_copy: false,
+                unusable: Vec::new(),
                 size_bytes: 0,
                 traffic: 0,
                 stored: Vec::new(),
@@ -105,6 +111,8 @@ impl Survey {
                 is_full: image.is_disk_full(id),
                 dirs: report.map(|it| it.dirs.clone()).unwrap_or_default(),
                 dirs_to_relieve: nearly_full.map(|it| it.1).collect(),
+                // Automatic moves start a few at a time, and one that fills its destination is given up.
+                neighbours: Vec::new(),
             };
             (self.fill_rates).extend(node.dirs_to_relieve.iter().map(|dir| ((id.0, *dir), 0)));
             self.layout.nodes.insert(id.0, node);

@@ -166,6 +166,18 @@ impl Cluster {
         });
     }
 
+    /// All present replicas of the node are on that disk.
+    fn fail_disk(&mut self, id: i32) {
+        self.edit_all(|draft| {
+            let (node, isr) = (NodeId(id), draft.partition.isr.clone());
+            if draft.partition.replicas.contains(&node) {
+                draft.set_isr(|it| it != node && isr.contains(&it));
+                draft.replica_states.offline.push(node);
+                draft.elect(draft.partition.isr[0]);
+            }
+        });
+    }
+
     fn configure(&mut self, name: &str, value: &str) {
         let overrides = [(name.to_owned(), value.to_owned())].into();
         let record = MetadataRecord::TopicConfigsReplaced {
@@ -186,7 +198,7 @@ impl Cluster {
     fn reassign(&mut self, key: PartitionKey, target: Vec<NodeId>) {
         let request = Reassignments {
             targets: [(key, Some(target))].into(),
-            keeps_replication_factor: false,
+            ..Reassignments::default()
         };
         self.apply(&reassign::decide(&self.image, &request).0.entries());
     }
@@ -266,7 +278,8 @@ impl Cluster {
                 self.copies += self.moving();
                 let down = self.down_since.clone();
                 self.edit_all(|draft| {
-                    draft.set_isr(|it| !down.contains_key(&it));
+                    let offline = draft.replica_states.offline.clone();
+                    draft.set_isr(|it| !down.contains_key(&it) && !offline.contains(&it));
                     draft.finish_reassignment(|_| true);
                 });
             }
@@ -405,6 +418,45 @@ fn a_last_copy_gets_a_second_in_its_own_rack_and_the_spread_returns_with_the_rac
     cluster.run(12);
     assert_eq!([2, 3].map(|it| cluster.count(it)), [1, 1]);
     assert_eq!(cluster.image.partitions_in_too_few_racks(), 0);
+}
+
+#[test]
+fn a_last_copy_beside_failed_disks_gets_a_second_after_the_timeout() {
+    // The second cluster has no spare node in the racks of the failed disks.
+    for racks in ["aaaaa", "abcaa"] {
+        let mut cluster = Cluster::new(racks, 3, 1);
+        cluster.fail_disk(2);
+        cluster.run(60);
+        cluster.fail_disk(3);
+        cluster.run(29);
+        assert_eq!((cluster.copies, cluster.moving()), (0, 0), "{racks}");
+        cluster.config.is_paused = true;
+        cluster.run(5);
+        assert_eq!(cluster.image.balancing().hold, Some(Hold::Paused));
+        cluster.config.is_paused = false;
+        cluster.run(2);
+        assert_eq!((cluster.copies, cluster.in_sync()), (1, vec![2]), "{racks}");
+    }
+}
+
+#[test]
+fn a_last_copy_beside_failed_disks_reports_that_no_node_is_left() {
+    let mut cluster = Cluster::new("aaa", 3, 1);
+    [2, 3].into_iter().for_each(|it| cluster.fail_disk(it));
+    cluster.run(31);
+    assert_eq!(cluster.obstacles(), [(Goal::Repair, Obstacle::NoNode); 2]);
+}
+
+#[test]
+fn a_copy_to_a_disk_that_fails_starts_again() {
+    let mut cluster = Cluster::new("aaaa", 3, 1);
+    cluster.finishes_copies = false;
+    cluster.set_down(1, true);
+    cluster.run(31);
+    cluster.fail_disk(4);
+    cluster.finishes_copies = true;
+    cluster.run(7);
+    assert_eq!((cluster.count(1), cluster.in_sync()), (0, vec![3]));
 }
 
 #[test]

@@ -25,7 +25,8 @@ pub(super) struct Timers {
     down_since: BTreeMap<NodeId, Duration>,
     /// Those of them that count as gone for good, and so no longer as part of an outage.
     written_off: BTreeSet<NodeId>,
-    /// The partitions that have a replica on a node that is down, and since when they have only one in sync.
+    /// The partitions that have a replica that is unusable or on a node that is down, and since when they have only one
+    /// in sync.
     alone_since: BTreeMap<PartitionKey, Duration>,
     outage_at: Duration,
     pub is_outage: bool,
@@ -121,13 +122,16 @@ impl Timers {
 
     fn follow_last_copies(&mut self, seen: &Observation) {
         let former = std::mem::take(&mut self.alone_since);
-        if self.down_since.is_empty() {
+        if self.down_since.is_empty() && !seen.image.has_unusable_replicas() {
             return;
         }
         for topic in seen.image.topics() {
             for (key, partition) in topic.keys().zip(&topic.partitions) {
                 let is_down = |it: &NodeId| self.down_since.contains_key(it);
-                if partition.isr.len() <= 1 && partition.replicas.iter().any(is_down) {
+                if partition.isr.len() <= 1
+                    && (partition.replicas.iter().any(is_down)
+                        || !seen.image.unusable_replicas(key).is_empty())
+                {
                     let since = former.get(&key).copied().unwrap_or(seen.now);
                     self.alone_since.insert(key, since);
                 }

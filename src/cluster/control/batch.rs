@@ -14,10 +14,10 @@ use crate::controller::security::{self, SecurityRefusals};
 use crate::controller::stop_permit::{self, PermitRequest};
 use crate::controller::tiers::{self, TierRequest};
 use crate::controller::{
-    ConfigChange, ConfigResult, ControllerContext, ControllerError, ControllerErrorKind, Decision,
-    DeleteTopicResult, FeatureUpdate, NewTopic, NewTopicResult, PartitionGrowth,
-    PartitionGrowthResult, ProducerIdBlock, TopicSelector, configs, features, partitions,
-    producer_ids, topics, unregister,
+    ConfigChange, ConfigResource, ConfigResult, ControllerContext, ControllerError,
+    ControllerErrorKind, Decision, DeleteTopicResult, FeatureUpdate, NewTopic, NewTopicResult,
+    PartitionGrowth, PartitionGrowthResult, ProducerIdBlock, TopicSelector, configs, features,
+    partitions, producer_ids, throttles, topics, unregister,
 };
 use crate::entries::{MetadataEntry, encode_entries};
 use crate::events::Events;
@@ -207,10 +207,7 @@ impl Batch {
                 changes,
                 validate_only,
                 reply,
-            } => {
-                let decision = configs::alter_configs(&self.image, changes.clone(), context);
-                respond(reply, self.add_decision(decision, *validate_only))
-            }
+            } => respond(reply, self.alter_configs(changes, *validate_only, context)),
             Request::UpdateFeatures {
                 updates,
                 validate_only,
@@ -288,10 +285,7 @@ impl Batch {
                 )
             }
             Request::ObserveLoad(reply) => respond(reply, Ok(None)),
-            Request::Reassign(request, reply) => {
-                let (drafts, errors) = reassign::decide(&self.image, request);
-                respond(reply, self.add_drafts(drafts).map(|()| errors))
-            }
+            Request::Reassign(request, reply) => respond(reply, self.reassign(request)),
             Request::Unregister(node, reply) | Request::UnregisterController(node, reply)
                 if self.voters.contains(node) =>
             {
@@ -313,6 +307,32 @@ impl Batch {
             }
         };
         self.responders.push(answer);
+    }
+
+    fn alter_configs(
+        &mut self,
+        changes: &[ConfigChange],
+        validate_only: bool,
+        context: &ControllerContext,
+    ) -> ControlResult<Vec<ConfigResult>> {
+        let decision = configs::alter_configs(&self.image, changes.to_vec(), context);
+        let results = self.add_decision(decision, validate_only)?;
+        let is_default = |it: &ConfigResource| *it == ConfigResource::BrokerDefault;
+        if !validate_only
+            && (results.iter()).any(|it| is_default(&it.resource) && it.result.is_ok())
+            && let Some(change) = changes.iter().find(|it| is_default(&it.resource))
+        {
+            self.add(throttles::follow_edit(&self.image, &change.edit))?;
+        }
+        Ok(results)
+    }
+
+    fn reassign(&mut self, request: &Reassignments) -> ControlResult<ReassignErrors> {
+        let before = self.image.clone();
+        let (drafts, errors) = reassign::decide(&before, request);
+        self.add_drafts(drafts)?;
+        self.add(throttles::follow_request(&before, &self.image, request))?;
+        Ok(errors)
     }
 
     fn allocate_producer_ids(

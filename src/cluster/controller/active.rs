@@ -14,7 +14,7 @@ use super::elect_leaders::{self, ElectionType};
 use super::failover::{Deadlines, Failover};
 use super::registration::{BrokerDefaults, RegistrationReply, RegistrationRequest, Restart};
 use super::sessions::{Heartbeat, Session, Sessions};
-use super::{features, internal_topics, isr, node_files, retention_files};
+use super::{features, internal_topics, isr, node_files, retention_files, throttles, tier_stores};
 use crate::entries::MetadataEntry;
 use crate::image::balancing::REPAIRS_BY_DEFAULT;
 use crate::image::{
@@ -268,6 +268,9 @@ impl Controller {
             let settings = Vec::from_iter(self.publish_settings(&decided));
             decided = applied(decided, &settings)?;
             entries.extend(settings);
+            let ended = throttles::end_finished(&decided);
+            decided = applied(decided, &ended)?;
+            entries.extend(ended);
             self.settings_checked_in = entries.is_empty().then(|| image.version());
         }
         if !entries.is_empty() {
@@ -375,6 +378,7 @@ impl Controller {
         };
         let mut settings = node_files::merge(image, stored, file_of);
         retention_files::merge(image, &mut settings, file_of);
+        tier_stores::merge(image, &mut settings, file_of);
         for name in CONTROLLER_SETTINGS {
             match own.get(name) {
                 Some(text) => settings.insert(name.to_owned(), text.clone()),

@@ -11,7 +11,7 @@ use super::super::image::{MetadataImage, Overrides};
 use super::super::records::MetadataRecord;
 use super::error::{ControllerError, ControllerErrorKind};
 use super::links::following::is_local_setting;
-use super::{ControllerContext, Decision, first_of_each, schemas};
+use super::{ControllerContext, Decision, first_of_each, schemas, tier_stores};
 
 /// The resource whose configs are changed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,6 +109,7 @@ fn alter(
             }
             (context.validate_topic_configs)(&overrides).map_err(invalid)?;
             tier::check_change(name, &topic.overrides, &overrides).map_err(invalid)?;
+            tier_stores::check_change(image, &topic.overrides, &overrides).map_err(invalid)?;
             Ok(Some(MetadataRecord::TopicConfigsReplaced {
                 id: topic.id,
                 overrides,

@@ -44,6 +44,8 @@ pub mod schemas;
 pub(crate) mod security;
 pub(crate) mod sessions;
 pub mod stop_permit;
+pub mod throttles;
+pub mod tier_stores;
 pub mod tiers;
 pub mod topics;
 pub(crate) mod unregister;

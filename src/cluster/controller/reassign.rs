@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::assign::check_uncordoned;
 use super::draft::{Drafts, PartitionDraft};
+use super::throttles::Throttle;
 use super::{ControllerError, ControllerErrorKind, check_replicas};
 use crate::image::{MetadataImage, NO_LEADER};
 use ringmain_base::NodeId;
@@ -14,6 +15,8 @@ pub struct Reassignments {
     /// `None` cancels the partition's reassignment.
     pub targets: BTreeMap<PartitionKey, Option<Vec<NodeId>>>,
     pub keeps_replication_factor: bool,
+    /// In force until these reassignments have ended.
+    pub throttle: Option<Throttle>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -69,8 +69,9 @@ pub struct RegistrationRequest {
     /// The registration whose probe the sender has received.
     pub probed: Option<BrokerEpoch>,
     pub report: ReplicaReport,
-    /// The [election settings](crate::image::ELECTION_SETTINGS) in the node's file, and its
-    /// [retention settings](super::retention_files::report). `None` from releases up to 0.4.0.
+    /// The [election settings](crate::image::ELECTION_SETTINGS) in the node's file, its
+    /// [retention settings](super::retention_files::report), and whether it has an
+    /// [object store](super::tier_stores::report). `None` from releases up to 0.4.0.
     #[serde(deserialize_with = "trailing")]
     pub file: Option<Overrides>,
 }

@@ -231,6 +231,7 @@ fn overrides_of(
     let overrides = schemas::protected_configs(image, &topic.name, &Overrides::new(), overrides)?;
     (context.validate_topic_configs)(&overrides)
         .and_then(|()| tier::check_change(&topic.name, &Overrides::new(), &overrides))
+        .and_then(|()| super::tier_stores::check_change(image, &Overrides::new(), &overrides))
         .map_err(|message| ControllerErrorKind::InvalidConfig.with(message))?;
     Ok(overrides)
 }

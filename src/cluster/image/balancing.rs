@@ -31,7 +31,7 @@ pub struct Automatic {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BalancingState {
-    /// Why nothing starts, although a node is dead or a disk is nearly full.
+    /// Why nothing starts, although a repair is due or a disk is nearly full.
     pub hold: Option<Hold>,
     pub blocked: Vec<Blocked>,
     /// The copies that are running or planned.

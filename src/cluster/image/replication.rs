@@ -321,6 +321,18 @@ impl MetadataImage {
         replicas.iter().copied().filter(is_offline).collect()
     }
 
+    /// Whether any node reports a replica as [offline](ReplicaStates::offline).
+    pub(crate) fn has_unusable_replicas(&self) -> bool {
+        (self.replica_states.iter()).any(|(_, it)| !it.offline.is_empty())
+    }
+
+    /// The replicas outside the ISR that their nodes report as [offline](ReplicaStates::offline), as on a failed disk.
+    pub fn unusable_replicas(&self, key: PartitionKey) -> Vec<NodeId> {
+        let reported = self.replica_states(key).map_or(&[][..], |it| &it.offline);
+        let is_in_sync = |node| (self.partition(key)).is_some_and(|(_, it)| it.isr.contains(node));
+        Vec::from_iter(reported.iter().filter(|it| !is_in_sync(*it)).copied())
+    }
+
     pub(super) fn change_partitions(
         &mut self,
         topic_id: TopicId,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::PlaneSettings;
 use super::message::BrokerMessage;
 use crate::controller::registration::{BrokerIdentity, RegistrationReply, RegistrationRequest};
-use crate::controller::retention_files;
 use crate::controller::sessions::Heartbeat;
+use crate::controller::{retention_files, tier_stores};
 use crate::image::{ELECTION_SETTINGS, MetadataImage};
 use crate::reports::{BrokerEpoch, Incarnation, ReplicaReport};
 use ringmain_base::NodeId;
@@ -22,6 +22,8 @@ pub(super) struct Lifecycle {
     /// Its report is kept current, for the heartbeats too.
     request: RegistrationRequest,
     has_broker_role: bool,
+    /// The node is a broker without an object store, and has not been active yet.
+    starts_without_store: bool,
     /// `None` on a single node, which sends no heartbeats.
     heartbeat_interval: Option<Duration>,
     /// `None` until the image has this process's registration.
@@ -66,7 +68,10 @@ impl Lifecycle {
         let mut file = settings.static_entries.clone();
         file.retain(|name, _| ELECTION_SETTINGS.contains(&name.as_str()));
         file.extend(retention_files::report(&settings.static_entries));
+        file.extend([tier_stores::report(&settings.static_entries)]);
         Self {
+            starts_without_store: cluster.has_broker_role
+                && tier_stores::has_store(&file) == Some(false),
             request: RegistrationRequest {
                 node: settings.node,
                 incarnation: settings.incarnation,
@@ -147,6 +152,11 @@ impl Lifecycle {
                     check_controller_role(image, self.request.node)?;
                 }
             }
+        }
+        // The node has started from stored metadata, which may lack a tiered topic.
+        if self.starts_without_store && self.epoch.is_some() {
+            tier_stores::check_start_without_store(image)?;
+            self.starts_without_store = !self.is_active_in(image);
         }
         Ok(())
     }

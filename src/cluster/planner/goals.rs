@@ -14,6 +14,8 @@ pub struct Goals {
     pub dead_nodes: BTreeSet<i32>,
     /// The nodes that would count as dead without an outage. Only a partition that needs a second copy leaves them.
     pub silent_nodes: BTreeSet<i32>,
+    /// Whether a partition that needs a second copy gives up an [unusable](Partition::unusable) replica for it.
+    pub replaces_unusable: bool,
     /// Whether to copy replicas for rack spread.
     pub spreads: bool,
     /// Whether to copy replicas for leader racks and an even load.
@@ -53,6 +55,7 @@ impl Placement<'_> {
         let is_lost = |partition: &Partition, id: &i32| {
             goals.dead_nodes.contains(id)
                 || (partition.needs_second_copy && goals.silent_nodes.contains(id))
+                || (goals.replaces_unusable && partition.unusable.contains(id))
         };
         let mut affected = self.partitions();
         affected.retain(|(_, it)| {

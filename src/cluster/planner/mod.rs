@@ -39,6 +39,8 @@ pub struct Node {
     pub dirs: Vec<Dir>,
     /// The directories that must give up replicas.
     pub dirs_to_relieve: Vec<usize>,
+    /// The other nodes that have a directory on one of its file systems. Their copies take its space too.
+    pub neighbours: Vec<i32>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -64,6 +66,8 @@ pub struct Partition {
     pub pinned: Option<Obstacle>,
     /// It has long been down to one copy. Neither an outage nor the rack spread may keep it from getting a second.
     pub needs_second_copy: bool,
+    /// If it needs a second copy: the nodes that cannot use their replica, for example because its disk has failed.
+    pub unusable: Vec<i32>,
 }
 
 #[derive(Debug, Clone, Copy)]

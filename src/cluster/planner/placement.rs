@@ -46,6 +46,7 @@ pub(super) struct NodeLoad<'a> {
     rack_name: Option<&'a str>,
     pub takes_replicas: bool,
     pub space: Space,
+    neighbours: &'a [i32],
     /// Inversely proportional to the node's capacity.
     scale: i128,
     /// Indexed by role and measure. `i128` is wide enough for any sizes that brokers report.
@@ -117,6 +118,7 @@ fn node_loads(layout: &Layout) -> Vec<NodeLoad<'_>> {
             rack_name: rack_of(id),
             takes_replicas: node.is_some_and(Node::takes_replicas),
             space: Space::new(node.map_or(&[], |it| &it.dirs), layout.limits),
+            neighbours: node.map_or(&[], |it| &it.neighbours),
             scale: scale.unwrap_or(SCALE_MIN).min(SCALE_MIN << 20),
             loads: Default::default(),
         }
@@ -256,7 +258,14 @@ impl<'a> Placement<'a> {
     }
 
     pub fn fits(&self, index: usize, node: usize, limit: Limit) -> bool {
-        (self.nodes[node].space).fits(self.entries[index].partition.size_bytes, limit)
+        let bytes = i128::from(self.entries[index].partition.size_bytes);
+        (self.nodes[node].space).fits(bytes + self.shared_bytes(&self.nodes[node]), limit)
+    }
+
+    /// What the copies to the node's neighbours take of its space.
+    fn shared_bytes(&self, node: &NodeLoad<'_>) -> i128 {
+        let neighbours = node.neighbours.iter().map(|id| &self.nodes[self.node(*id)]);
+        neighbours.map(|it| it.space.incoming_bytes()).sum()
     }
 
     /// The nodes that could get another replica of the partition.
@@ -372,8 +381,9 @@ impl<'a> Placement<'a> {
             }
         }
         let receivers = self.nodes.iter().zip(largest_bytes).filter(|it| it.1 > 0);
-        let percents =
-            receivers.filter_map(|(it, bytes)| Some((it.id, it.space.final_percent(bytes)?)));
+        let percents = receivers.filter_map(|(it, bytes)| {
+            Some((it.id, it.space.final_percent(bytes, self.shared_bytes(it))?))
+        });
         Plan {
             moves: moves.collect(),
             blocked: blocked.collect(),

@@ -59,19 +59,20 @@ pub struct FileSystems {
 }
 
 impl FileSystems {
-    /// Takes each directory with the device number of its file system, if that is known. Directories of different sizes
-    /// have quotas of their own, and so do not share their space.
-    pub fn new(described: &[(Dir, Option<u64>)]) -> Self {
+    /// Takes each directory with the device number and the size of its file system, if they are known. Directories of
+    /// different sizes have quotas of their own, and so do not share their space. The size includes the reserved blocks,
+    /// whose number varies on btrfs.
+    pub fn new(described: &[(Dir, Option<(u64, u64)>)]) -> Self {
         let (mut dirs, mut members) = (Vec::<Dir>::new(), Vec::new());
-        for (index, &(dir, device)) in described.iter().enumerate() {
-            let is_same = |it: &(Dir, Option<u64>)| {
-                device.is_some() && (it.1, it.0.total_bytes) == (device, dir.total_bytes)
-            };
-            let first = described[..index].iter().position(is_same);
+        for (index, &(dir, file_system)) in described.iter().enumerate() {
+            let mut earlier = described[..index].iter();
+            let first = earlier.position(|it| file_system.is_some() && it.1 == file_system);
             members.push((first.unwrap_or(index), dir.takes_replicas));
             dirs.push(first.map_or(dir, |_| Dir::default()));
             if let Some(shared) = first.map(|it| &mut dirs[it]) {
-                shared.used_bytes = shared.used_bytes.max(dir.used_bytes);
+                let free_bytes = dir.total_bytes.saturating_sub(dir.used_bytes);
+                let used_bytes = shared.total_bytes.saturating_sub(free_bytes);
+                shared.used_bytes = shared.used_bytes.max(used_bytes);
                 shared.released_bytes = shared.released_bytes.saturating_add(dir.released_bytes);
                 shared.takes_replicas |= dir.takes_replicas;
             }
@@ -130,16 +131,21 @@ impl Space {
         }
     }
 
-    pub fn fits(&self, bytes: u64, limit: Limit) -> bool {
-        let left = self.headroom[limit as usize] - self.running_bytes - i128::from(bytes);
+    /// What the running and the planned copies add to each candidate.
+    pub fn incoming_bytes(&self) -> i128 {
+        self.running_bytes + self.planned_bytes / self.candidates.len().max(1) as i128
+    }
+
+    pub fn fits(&self, bytes: i128, limit: Limit) -> bool {
+        let left = self.headroom[limit as usize] - self.running_bytes - bytes;
         self.candidates.is_empty() || self.planned_bytes <= left * self.candidates.len() as i128
     }
 
     /// How full the fullest candidate may be after all copies. `None` if that is not known. `largest_bytes` is the size of
-    /// the largest planned replica, which cannot be spread.
-    pub fn final_percent(&self, largest_bytes: u64) -> Option<u64> {
-        let share = self.planned_bytes / self.candidates.len().max(1) as i128;
-        let added = self.running_bytes + share.max(largest_bytes.into());
+    /// the largest planned replica, which cannot be spread. `shared_bytes` is what other nodes copy to the same space.
+    pub fn final_percent(&self, largest_bytes: u64, shared_bytes: i128) -> Option<u64> {
+        let least = self.running_bytes + i128::from(largest_bytes);
+        let added = self.incoming_bytes().max(least) + shared_bytes;
         let percent = |it: &Dir| {
             (100 * (i128::from(it.used_bytes) + added)).checked_div(it.total_bytes.into())
         };

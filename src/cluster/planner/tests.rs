@@ -317,7 +317,7 @@ fn a_replacement_skips_a_partition_that_a_repair_has_given_to_the_successor() {
 fn directories_on_one_file_system_count_once() {
     let dir = |used_mb: u64, device| {
         let dir = Dir::new(1_000 * MB, 0, (1_000 - used_mb) * MB, true);
-        (dir, Some(device))
+        (dir, Some((device, 1_000 * MB)))
     };
     let filled = |devices: [u64; 2]| {
         let mut before = with_disks(layout(2, 1, 1, 1, &[100 * MB; 12]), &[10_000; 2]);
@@ -335,6 +335,28 @@ fn directories_on_one_file_system_count_once() {
     assert_eq!(relieve(&node).len(), 3);
     let node = FileSystems::new(&[dir(850, 1), dir(700, 2), dir(700, 2)]);
     assert_eq!(relieve(&node).len(), 1);
+
+    // The reserved blocks of btrfs differ between two measurements.
+    let later = (Dir::new(1_000 * MB, MB, 200 * MB, true), dir(0, 1).1);
+    let node = FileSystems::new(&[dir(700, 1), later]);
+    assert_eq!(node.dirs, [dir(800, 1).0, Dir::default()]);
+}
+
+#[test]
+fn nodes_on_one_file_system_share_its_space() {
+    let plan = |disks_mb: &[u64], is_shared: bool| {
+        let nodes = disks_mb.len() as i32;
+        let mut before = with_disks(layout(nodes, 1, 1, 1, &[100 * MB; 12]), disks_mb);
+        for (id, other) in [(1, 2), (2, 1)] {
+            before.nodes.get_mut(&id).unwrap().neighbours =
+                Vec::from_iter(is_shared.then_some(other));
+        }
+        decommission(&before, 0, None).unwrap().filled
+    };
+    assert_eq!(plan(&[10_000, 1_000, 1_000], false), [(1, 60), (2, 60)]);
+    assert_eq!(plan(&[10_000, 1_000, 1_000], true), [(1, 120), (2, 120)]);
+    let with_spare = plan(&[10_000, 1_000, 1_000, 1_000], true);
+    assert!(with_spare.iter().all(|it| it.1 <= 75), "{with_spare:?}");
 }
 
 #[test]

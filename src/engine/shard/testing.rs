@@ -81,7 +81,12 @@ async fn start(config: Arc<BrokerConfig>) -> Leader {
         addresses.clone(),
         Arc::clone(&metrics),
     ));
-    let dirs = Arc::new(LogDirs::single(String::new(), config.data_dir.clone(), 1));
+    let dirs = Arc::new(LogDirs::single(
+        String::new(),
+        config.data_dir.clone(),
+        None,
+        1,
+    ));
     let parts = ManagerParts {
         shard: ShardId(0),
         dirs: Arc::clone(&dirs),

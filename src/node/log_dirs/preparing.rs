@@ -24,6 +24,7 @@ use ringmain_engine::shard::broker_config;
 use ringmain_io::device::within;
 use ringmain_io::disk::Space;
 use ringmain_io::folders::RealFolders;
+use ringmain_io::mounts::mount_of;
 use ringmain_io::topology::Topology;
 use ringmain_placement::log_dirs::binding::bind;
 use ringmain_placement::log_dirs::survey::{Content, Role};
@@ -110,7 +111,8 @@ impl HeldDirs {
             let _ = fs::remove_file(file::path_in(path));
         }
         let (id, shard_count) = (identity.directory_id.clone(), joined.cores.len() as u16);
-        Ok(Arc::new(LogDirs::single(id, path.clone(), shard_count)))
+        let dirs = LogDirs::single(id, path.clone(), device_of(path), shard_count);
+        Ok(Arc::new(dirs))
     }
 
     fn prepare_several(&self, joined: &Joined) -> Result<Arc<LogDirs>, String> {
@@ -245,8 +247,19 @@ impl HeldDirs {
     }
 }
 
+/// The device number of the path's file system. On btrfs, `stat` gives each subvolume its own, although they share their
+/// space, so the number comes from the mount table.
 pub(super) fn device_of(path: &Path) -> Option<rustix::fs::Dev> {
-    rustix::fs::stat(path).ok().map(|it| it.st_dev)
+    let own = rustix::fs::stat(path).ok()?.st_dev;
+    let of_btrfs = || {
+        let mount = mount_of(path).filter(|it| it.fs_type == "btrfs")?;
+        let (major, minor) = mount.majmin.split_once(':')?;
+        Some(rustix::fs::makedev(
+            major.parse().ok()?,
+            minor.parse().ok()?,
+        ))
+    };
+    Some(of_btrfs().unwrap_or(own))
 }
 
 fn warn_of_shared_disks(topology: Topology, devices: &[(&PathBuf, Option<rustix::fs::Dev>)]) {

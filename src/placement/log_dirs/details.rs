@@ -1,7 +1,7 @@
 //! The status of each directory, for operators and for the planner.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use super::{DirIndex, LogDir, LogDirs};
 use ringmain_base::NodeId;
@@ -9,6 +9,11 @@ use ringmain_cluster::MetadataImage;
 use ringmain_cluster::planner::{Dir, FileSystems};
 use ringmain_config::BrokerConfig;
 use ringmain_protocol::dir_details::{DirDetails, FailedMove, ReassigningReplica};
+
+static BOOT_ID: LazyLock<Option<String>> = LazyLock::new(|| {
+    let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    Some(text.trim().to_owned()).filter(|it| !it.is_empty())
+});
 
 impl LogDir {
     /// A failed directory has no capacity.
@@ -27,9 +32,12 @@ impl LogDirs {
     /// By [`DirIndex`], so forgotten directories are included. `config` has the effective settings.
     pub fn file_systems(&self, config: &BrokerConfig) -> FileSystems {
         let dirs = self.dirs.iter().map(LogDir::latest);
-        FileSystems::new(&Vec::from_iter(
-            dirs.map(|it| (it.load(config), it.device_number)),
-        ))
+        let described = dirs.map(|dir| {
+            let space = dir.space().filter(|_| dir.failure().is_none());
+            let size_bytes = space.map(|it| it.total_bytes);
+            (dir.load(config), dir.device_number.zip(size_bytes))
+        });
+        FileSystems::new(&Vec::from_iter(described))
     }
 
     /// The replicas in one directory whose partitions are being reassigned.
@@ -66,6 +74,7 @@ impl LogDirs {
                 DirDetails {
                     id: dir.id.clone(),
                     device: dir.device_number,
+                    boot_id: dir.device_number.and_then(|_| BOOT_ID.clone()),
                     holds_metadata: dir.has_metadata,
                     is_cordoned: cordoned.contains(&dir.path),
                     is_full: dir.space().is_some_and(|it| it.is_full),

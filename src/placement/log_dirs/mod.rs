@@ -211,9 +211,9 @@ pub struct LogDirs {
 }
 
 impl LogDirs {
-    pub fn single(id: String, path: PathBuf, shard_count: u16) -> Self {
+    pub fn single(id: String, path: PathBuf, device_number: Option<u64>, shard_count: u16) -> Self {
         let shards = (0..shard_count).map(ShardId).collect();
-        let dirs = vec![LogDir::new(id, path, true, shards)];
+        let dirs = vec![LogDir::new(id, path, true, shards).on_device(device_number)];
         Self {
             metadata_dir: None,
             ..Self::several(dirs, shard_count, PathBuf::new(), ReplicaDirs::default())

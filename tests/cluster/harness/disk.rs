@@ -47,9 +47,13 @@ impl Node {
 
     /// Gives a node that has not run yet a file system of its own.
     pub fn mount_disk(&mut self, size_bytes: u64) {
-        let image = self.data_dir.with_extension("ext4");
+        self.mount_disk_as(Kind::Fresh, size_bytes);
+    }
+
+    pub fn mount_disk_as(&mut self, kind: Kind, size_bytes: u64) {
+        let image = self.data_dir.with_extension("image");
         File::create(&image).unwrap().set_len(size_bytes).unwrap();
-        let disk = self.disk.insert(Mounted::new(&image, Kind::Fresh, false));
+        let disk = self.disk.insert(Mounted::new(&image, kind, false));
         self.data_dir = disk.path().join("data");
         self.set("log.dirs", &self.data_dir.display().to_string());
     }

@@ -65,7 +65,7 @@ export const failures: Steps = {
     await tab.see("Dead node", tab.rows("Reassignments").filter({ hasText: "pairs" }));
     await tab.see(/It has [\d.]+ MiB of [12] partitions? to copy, in about/);
     const problems = tab.page.getByRole("region", { name: "Problems" });
-    await tab.see(/on the dead node 3 cannot be rebuilt: every other node has a replica already/, problems);
+    await tab.see(/on node 3 cannot be rebuilt: every other node has a replica already/, problems);
     await tab.screenshot("automatic-moves");
     await cluster.ringmain("cluster", "reassignments", "--pause");
     await tab.see("Automatic repair waits, because it is paused", problems);

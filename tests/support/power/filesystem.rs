@@ -42,12 +42,17 @@ fn try_loop_device() -> Result<(), String> {
 
 /// Like [`is_unavailable`], for tests that need XFS.
 pub fn lacks_xfs(test: &str) -> bool {
+    lacks(test, Kind::FreshXfs)
+}
+
+/// Like [`is_unavailable`], for tests that need this kind of file system.
+pub fn lacks(test: &str, kind: Kind) -> bool {
     let home = temp_dir();
     let file = home.path().join("image");
     File::create(&file)
         .and_then(|file| file.set_len(XFS_BYTES_MIN))
         .expect("an image");
-    let tried = Mounted::try_new(&file, Kind::FreshXfs, false).map(drop);
+    let tried = Mounted::try_new(&file, kind, false).map(drop);
     tried
         .inspect_err(|reason| skip::unsupported(test, reason))
         .is_err()
@@ -66,6 +71,7 @@ pub enum Kind {
     Fresh,
     /// Formatted as XFS with reflinks instead, which takes 300 MB or more.
     FreshXfs,
+    FreshBtrfs,
     /// Mounting replays its journal.
     Used,
 }
@@ -98,22 +104,23 @@ impl Mounted {
                 .args(["-q", "-K", "-m", "reflink=1"])
                 .arg(&device.path))?;
         }
+        if kind == Kind::FreshBtrfs {
+            run(Command::new("mkfs.btrfs")
+                .args(["-q", "-K"])
+                .arg(&device.path))?;
+        }
         let mut mounted = Self {
             dir: temp_dir(),
             is_mounted: false,
             device,
         };
         let mut command = Command::new("mount");
-        command
-            .args([
-                "-t",
-                if kind == Kind::FreshXfs {
-                    "xfs"
-                } else {
-                    "ext4"
-                },
-            ])
-            .arg(&mounted.device.path);
+        let name = match kind {
+            Kind::Fresh | Kind::Used => "ext4",
+            Kind::FreshXfs => "xfs",
+            Kind::FreshBtrfs => "btrfs",
+        };
+        command.args(["-t", name]).arg(&mounted.device.path);
         run(command.arg(mounted.dir.path()))?;
         mounted.is_mounted = true;
         Ok(mounted)

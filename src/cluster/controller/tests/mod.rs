@@ -22,6 +22,8 @@ mod placement;
 mod reassignments;
 mod restores;
 mod retention_files;
+mod throttles;
+mod tier_stores;
 mod tiers;
 mod topics;
 

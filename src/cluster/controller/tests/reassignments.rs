@@ -9,7 +9,7 @@ impl Cluster {
     fn reassign(&mut self, target: Option<&[i32]>) -> Result<(), ReassignError> {
         let request = Reassignments {
             targets: [(KEY, target.map(nodes))].into(),
-            keeps_replication_factor: false,
+            ..Reassignments::default()
         };
         let (drafts, mut errors) = reassign::decide(&self.image, &request);
         self.image = self.image.with_entries(&drafts.entries()).unwrap();
@@ -99,7 +99,7 @@ fn a_reassignment_that_removes_the_leader_elects_an_intact_replica() {
     cluster.damage(2);
     let request = Reassignments {
         targets: [(KEY, Some(nodes(&[2, 3])))].into(),
-        keeps_replication_factor: false,
+        ..Reassignments::default()
     };
     let (drafts, _) = reassign::decide(&cluster.image, &request);
     cluster.image = cluster.image.with_entries(&drafts.entries()).unwrap();

@@ -21,6 +21,7 @@ use crate::broker::errors::{Refusal, ResponseError, controller_code, error_field
 use ringmain_base::NodeId;
 use ringmain_base::compact::CollectCompact;
 use ringmain_cluster::controller::reassign::{ReassignError, ReassignErrors, Reassignments};
+use ringmain_cluster::controller::throttles::{self, Throttle};
 use ringmain_cluster::{ControllerError, MetadataImage};
 
 /// Resolves when this node has all metadata that was committed before the call.
@@ -61,7 +62,12 @@ pub fn wanted(
     Reassignments {
         targets: targets.collect_compact(),
         keeps_replication_factor: !request.allow_replication_factor_change,
+        throttle: throttle_of(request),
     }
+}
+
+pub(crate) fn throttle_of(request: &AlterPartitionReassignmentsRequest) -> Option<Throttle> {
+    Throttle::from_bytes(request.unknown_tagged_fields.get(&throttles::TAG)?)
 }
 
 pub(crate) fn alter_response(
@@ -69,8 +75,11 @@ pub(crate) fn alter_response(
     request: AlterPartitionReassignmentsRequest,
     result: Result<ReassignErrors, ControllerError>,
 ) -> AlterPartitionReassignmentsResponse {
-    let response = AlterPartitionReassignmentsResponse::default()
+    let mut response = AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(request.allow_replication_factor_change);
+    if throttle_of(&request).is_some() {
+        response = response.with_unknown_tagged_field(throttles::TAG, bytes::Bytes::new());
+    }
     let errors = match result {
         Ok(errors) => errors,
         Err(error) => {

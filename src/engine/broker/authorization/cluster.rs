@@ -23,7 +23,7 @@ use crate::broker::admin::{
 };
 use ringmain_base::NodeId;
 use ringmain_security::acl::CLUSTER;
-use ringmain_security::acl::Operation::{Alter, Describe};
+use ringmain_security::acl::Operation::{Alter, AlterConfigs, Describe};
 use ringmain_security::acl::ResourceType::Cluster;
 
 /// Builds a response with the authorization error as its top-level code and message.
@@ -115,11 +115,18 @@ fn refuse_elections(request: ElectLeadersRequest) -> ElectLeadersResponse {
 impl AdminRule for AlterPartitionReassignmentsRequest {
     async fn serve(self, call: AdminCall<'_>) -> Self::Response {
         let context = call.context;
-        if !context.authorize(Alter, Cluster, CLUSTER) {
+        let throttle = reassignments::throttle_of(&self);
+        if !context.authorize(Alter, Cluster, CLUSTER)
+            || (throttle.is_some() && !context.authorize(AlterConfigs, Cluster, CLUSTER))
+        {
             return refuse_reassignments(self);
         }
         let topics = self.topics.clone();
         let response = reassignments::alter(call.broker, self).await;
+        if let Some(throttle) = throttle.filter(|_| !response.responses.is_empty()) {
+            let rate = (throttle.0).map_or("off".to_owned(), |it| format!("{it} bytes per second"));
+            context.audit_change(format_args!("set the throttle of reassignments to {rate}"));
+        }
         for (topic, results) in topics.iter().zip(&response.responses) {
             let partitions = topic.partitions.iter().zip(&results.partitions);
             for (partition, _) in partitions.filter(|(_, result)| result.error_code == 0) {

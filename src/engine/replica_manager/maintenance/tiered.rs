@@ -129,8 +129,8 @@ impl ReplicaManager {
     }
 }
 
-/// A running node learns of a tiered topic only after its creation. The missing object store matters even without a
-/// replica, because this node may have to save the catalog.
+/// A node of an earlier release tiers a topic without checking the brokers' stores. The missing object store matters even
+/// without a replica, because this node may have to save the catalog.
 pub(crate) fn log_missing_store(config: &BrokerConfig, topic: &TopicImage) {
     static LIMIT: RateLimit<3, 30> = RateLimit::new();
     if is_tiered(&topic.overrides)
