@@ -31,6 +31,11 @@
       <artifactId>connect-api</artifactId>
       <version>${kafka.version}</version>
     </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>connect-mirror</artifactId>
+      <version>${kafka.version}</version>
+    </dependency>
     <!-- LocalTieredStorage, with which Kafka tiers to a directory. -->
     <dependency>
       <groupId>org.apache.kafka</groupId>
