@@ -17,7 +17,7 @@ use ringmain_base::compact::CollectCompact;
 use ringmain_client::broker_settings::{self, BrokerSetting};
 use ringmain_client::reassignment_progress::{Move, progress};
 use ringmain_client::reassignments::Reassignments;
-use ringmain_client::{ClusterInfo, TopicInfo};
+use ringmain_client::{Client, ClusterInfo, TopicInfo};
 use ringmain_command::output::print_result;
 use ringmain_command::{AdminClient, ConnectArgs, Failure, print_notice};
 use ringmain_config::flush::RelaxedFlush;
@@ -279,11 +279,16 @@ fn status(args: &StatusArgs) -> Result<(), Failure> {
     report.warnings.extend(registry_warnings);
     report.reassignments = running.map(|it| progress(&cluster, &info, &it));
     if let Some(mut replication) = replication {
-        replication.name_topics(&info, || {
+        let query = |find: fn(&mut Client, &ClusterInfo) -> Vec<String>| {
             let client = availability::connect_separately(&cluster, &home);
-            let found = client.map(|mut it| availability::under_min_isr(&mut it, &info));
+            let found = client.map(|mut it| find(&mut it, &info));
             found.unwrap_or_default()
-        });
+        };
+        replication.name_topics(
+            &info,
+            || query(availability::under_min_isr),
+            || query(availability::without_spare_replica),
+        );
         report.add_replication(replication);
     }
     let unreachable = disks::add_failed(&cluster, &info.brokers, &mut disk_problems);

@@ -33,6 +33,9 @@ pub struct ClusterStatus {
     pub under_min_isr_partitions: Vec<String>,
     pub leaderless_partitions: Vec<String>,
     pub single_copy_topics: Vec<String>,
+    /// See [`lacks_spare_replica`]. Releases up to 0.5.0 do not send it.
+    #[serde(default)]
+    pub no_spare_replica_topics: Vec<String>,
     /// 0.3.0 and 0.4.0 do not send it.
     #[serde(default)]
     pub short_internal_topics: Vec<Shortfall>,
@@ -120,6 +123,11 @@ struct OwnCounts {
     under_replicated: usize,
     under_min_isr: usize,
     lag_max: BTreeMap<NodeId, u64>,
+}
+
+/// Whether a partition is replicated, and yet takes no writes with `acks=all` while any one replica is down.
+pub fn lacks_spare_replica(replicas: usize, min_in_sync: usize) -> bool {
+    replicas > 1 && replicas <= min_in_sync
 }
 
 /// Why a partition has no leader although the broker of its sole replica runs.
@@ -243,10 +251,13 @@ impl ClusterStatus {
             if topic.partitions.iter().any(|it| it.replicas.len() == 1) {
                 self.single_copy_topics.push(topic.name.to_string());
             }
+            let mut lacks_spare = false;
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let name = || format!("{}-{index}", topic.name);
                 let reassignment = image.reassignment(topic.key(index));
                 let replicas = reassignment.map_or(&partition.replicas, |it| &it.original);
+                let min_in_sync = image.min_in_sync(topic.key(index));
+                lacks_spare |= lacks_spare_replica(replicas.len(), min_in_sync);
                 if reassignment.is_some() {
                     self.reassigning_partitions.push(name());
                 }
@@ -266,11 +277,14 @@ impl ClusterStatus {
                 } else if partition.isr.len() < replicas.len() {
                     self.under_replicated_partitions.push(name());
                     self.own.under_replicated += own;
-                    if partition.isr.len() < image.min_in_sync(topic.key(index)) {
+                    if partition.isr.len() < min_in_sync {
                         self.under_min_isr_partitions.push(name());
                         self.own.under_min_isr += own;
                     }
                 }
+            }
+            if lacks_spare {
+                self.no_spare_replica_topics.push(topic.name.to_string());
             }
         }
     }
@@ -389,6 +403,35 @@ mod tests {
     use ringmain_base::TopicId;
     use ringmain_cluster::{MetadataRecord, PartitionImage};
     use ringmain_engine::shard::messages::PartitionKey;
+
+    #[test]
+    fn a_replicated_topic_needs_more_replicas_than_its_minimum_in_each_partition() {
+        for (replicas, min_in_sync, is_listed) in [
+            (&[1][..], 1, false),
+            (&[1], 2, false),
+            (&[2], 1, false),
+            (&[2], 2, true),
+            (&[2], 3, true),
+            (&[3], 2, false),
+            (&[3], 3, true),
+            (&[3, 2, 2, 3], 2, true),
+        ] {
+            let partition = |count: &i32| PartitionImage::new((1..=*count).map(NodeId).collect());
+            let record = MetadataRecord::TopicCreated {
+                id: TopicId::random(),
+                name: "t".into(),
+                partitions: replicas.iter().map(partition).collect(),
+                overrides: [("min.insync.replicas".to_owned(), min_in_sync.to_string())].into(),
+            };
+            let image = MetadataImage::empty("c").with([&record]).unwrap();
+            let status = ClusterStatus::new(NodeId(1), &image, QuorumSummary::default(), &[]);
+            assert_eq!(
+                status.no_spare_replica_topics,
+                Vec::from_iter(is_listed.then_some("t")),
+                "{replicas:?} {min_in_sync}"
+            );
+        }
+    }
 
     #[test]
     fn lists_cover_the_cluster_and_gauges_what_the_node_leads() {

@@ -8,7 +8,9 @@ use super::disk_problems::{DiskProblem, DiskState};
 use super::missing_records;
 use super::remote_problems::RemoteKind;
 use super::stats::shell_word;
+use ringmain_base::text::counted;
 use ringmain_cluster::controller::internal_topics::Shortfall;
+use ringmain_engine::shard::coordinators::TRANSACTIONS_TOPIC;
 
 /// The worst severity sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -109,6 +111,24 @@ impl Problem {
             summary,
             action,
         )
+    }
+
+    /// The summary counts the topics, and the caller names them.
+    pub fn no_spare_replica(topics: &[String], commands: &Commands) -> Self {
+        let summary = format!(
+            "{} without a spare replica, where acks=all fails as soon as one is down",
+            counted(topics.len() as u64, "topic")
+        );
+        let mut action = format!(
+            "Raise the replication factor above min.insync.replicas with {}, after adding a broker if needed. Or accept fewer copies of a record with {}.",
+            commands.of("topic alter TOPIC --replication-factor N"),
+            commands.of("topic alter TOPIC --config min.insync.replicas=N")
+        );
+        // Otherwise the lower value would make it a short internal topic.
+        if topics.iter().any(|it| it == TRANSACTIONS_TOPIC) {
+            action += " For __transaction_state, that needs the same transaction.state.log.min.isr on all nodes.";
+        }
+        Self::new(Severity::Warning, "no_spare_replica", summary, action)
     }
 
     pub fn short_internal_topic(shortfall: &Shortfall, commands: &Commands) -> Self {

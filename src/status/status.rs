@@ -265,6 +265,7 @@ mod tests {
         response["disks"][0]["released_bytes"] = json!(0);
         response["disks"][0]["device"] = Value::Null;
         response["cluster"]["balancing"] = Value::Null;
+        response["cluster"]["no_spare_replica_topics"] = json!([]);
         response["cluster"]["short_internal_topics"] = json!([]);
         response["cluster"]["differing_settings"] = json!([]);
         assert_eq!(json!(status), response);

@@ -69,7 +69,7 @@ fn hide(value: &mut Value, key: &str, audience: &Audience) -> bool {
         }
         Value::String(text) => {
             has_hidden = match key {
-                "single_copy_topics" => !audience.topics.has(text),
+                "single_copy_topics" | "no_spare_replica_topics" => !audience.topics.has(text),
                 "partition" | "own_replicas_out_of_sync" => !sees_partition(text),
                 _ => !(key.ends_with("_partitions") && sees_partition(text)),
             };
@@ -100,6 +100,7 @@ mod tests {
                 "not_ready": {"quorum": format!("refused: User:{user} lacks ClusterAction")},
                 "offline_partitions": [offline("own-0", "damaged"), offline(partition, reason)],
                 "cluster": {"leaderless_partitions": ["own-0", partition], "term": 3},
+                "no_spare_replica_topics": ["own", partition],
                 "short_internal_topics": [{"topic": "_schemas"}],
                 "disks": [{"volume": {"bottleneck": "bytes", "backlog": {"state": "growing"}}}],
                 "new_field": reason,

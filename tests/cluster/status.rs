@@ -1,7 +1,11 @@
 //! The text of `ringmain cluster status` while nodes are dead or unreachable, and its advice on stopping them.
 
+use serde_json::json;
+
+use crate::can_stop::can_stop;
 use crate::harness::node::{ADMIN_PORT, INTERNAL_PORT};
 use crate::harness::{Cluster, wait_for};
+use crate::health::page;
 
 /// The lines of a terminal.
 const SCREEN: usize = 24;
@@ -131,4 +135,58 @@ fn the_advice_agrees_with_the_stop_checks_if_another_node_may_stop() {
     ];
     let text = wait_status(&cluster, &line, &parts);
     assert!(!text.contains("Stop no further"), "{text}");
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_topic_without_a_spare_replica_is_a_warning_until_the_advice_is_followed() {
+    let mut cluster = Cluster::configure(4, None, &[]);
+    cluster.dedicate_controllers(3);
+    cluster.revive();
+    cluster.wait_healthy();
+    cluster.create("pair", &[1, 2], &[]);
+    cluster.create("strict", &[1, 2, 3], &[("min.insync.replicas", "3")]);
+    cluster.create("spare", &[1, 2, 3], &[]);
+    let [of_broker, of_controller] =
+        [1, 4].map(|id| format!("cluster status --admin {}", cluster[id].address(ADMIN_PORT)));
+    let warning = [
+        "WARNING: 2 topics without a spare replica",
+        "pair, strict: the replication factor is not above min.insync.replicas",
+        "topic alter TOPIC --replication-factor N",
+        "topic alter TOPIC --config min.insync.replicas=N",
+    ];
+    for line in [&*of_broker, &*of_controller] {
+        let text = wait_status(&cluster, line, &warning);
+        assert_eq!(text.matches("without a spare").count(), 1, "{text}");
+        assert!(!text.contains("no problems"), "{text}");
+    }
+    let health = || page(&cluster[1], "/v1/overview")["problems"].to_string();
+    assert!(health().contains("is down: pair, strict"), "{}", health());
+
+    // Nothing has failed, so scripts and probes go on.
+    wait_for("a healthy cluster", || {
+        let status = cluster.json(&of_broker);
+        assert_eq!(status["no_spare_replica_topics"], json!(["pair", "strict"]));
+        (status["is_healthy"] == true).then_some(()).ok_or(status)
+    });
+    assert_eq!(cluster[1].get("/readyz").0, 200);
+    for (node, partitions) in [(2, "for pair-0, strict-0"), (3, "for strict-0")] {
+        wait_for("the refusal", || {
+            let reasons = can_stop(&cluster, 1, node).unwrap_err();
+            reasons.contains(partitions).then_some(()).ok_or(reasons)
+        });
+    }
+
+    cluster.run("topic alter pair --replication-factor 3");
+    cluster.run("topic alter strict --config min.insync.replicas=2");
+    wait_for("the end of the warning", || {
+        let text = cluster.run(&of_broker);
+        (!text.contains("without a spare"))
+            .then_some(())
+            .ok_or(text)
+    });
+    assert!(!health().contains("no_spare_replica"), "{}", health());
+    for node in 1..=3 {
+        wait_for("a yes", || can_stop(&cluster, 1, node));
+    }
 }

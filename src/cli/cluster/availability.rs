@@ -12,7 +12,7 @@ use super::Report;
 use super::replication::Replication;
 use ringmain_base::compact::CollectCompact;
 use ringmain_client::{Client, ClientError, Cluster, ClusterInfo, TopicInfo};
-use ringmain_status::cluster::{BrokerRow, BrokerState};
+use ringmain_status::cluster::{BrokerRow, BrokerState, lacks_spare_replica};
 
 /// A controller that takes longer counts as absent.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,6 +31,7 @@ pub(super) struct Availability {
     pub running: BTreeSet<i32>,
     pub lacks_controller: bool,
     pub under_min_isr_partitions: Vec<String>,
+    pub no_spare_replica_topics: Vec<String>,
 }
 
 impl Availability {
@@ -51,6 +52,7 @@ impl Availability {
             running: active.filter(|_| !lacks_controller).collect_compact(),
             lacks_controller,
             under_min_isr_partitions: replication.under_min_isr_partitions.clone(),
+            no_spare_replica_topics: replication.no_spare_replica_topics.clone(),
             ..Self::default()
         }
     }
@@ -106,6 +108,7 @@ impl Availability {
                 .map(|it| (it.id, Some(it.address))),
         );
         let under_min_isr_partitions = under_min_isr(client, info);
+        let no_spare_replica_topics = without_spare_replica(client, info);
         // Last, because the connection is lost if it times out.
         let lacks_controller = match client.describe_quorum() {
             Ok(quorum) => quorum.controller < 0,
@@ -121,6 +124,7 @@ impl Availability {
             fenced,
             lacks_controller,
             under_min_isr_partitions,
+            no_spare_replica_topics,
             ..Self::default()
         }
     }
@@ -160,20 +164,42 @@ pub(super) fn under_min_isr(client: &mut Client, info: &ClusterInfo) -> Vec<Stri
     let topics: BTreeMap<_, _> = topics.filter(|it| !it.1.is_empty()).collect_compact();
     let names: Vec<&str> = topics.keys().copied().collect();
     let mut found = Vec::new();
-    for names in names.chunks(TOPICS_PER_REQUEST) {
+    for (topic, min) in min_in_sync(client, &names) {
+        let lacking = topics.get(&*topic).into_iter().flatten();
+        let below = lacking.filter(|it| it.1 < min);
+        found.extend(below.map(|(index, _)| format!("{topic}-{index}")));
+    }
+    found
+}
+
+/// Leaves out the same topics as [`under_min_isr`].
+pub(super) fn without_spare_replica(client: &mut Client, info: &ClusterInfo) -> Vec<String> {
+    let fewest_replicas = |topic: &TopicInfo| {
+        let counts = topic.partitions.iter().map(|it| it.replicas.len());
+        counts.filter(|it| *it > 1).min()
+    };
+    let topics = (info.topics.iter()).filter_map(|it| Some((&*it.name, fewest_replicas(it)?)));
+    let topics: BTreeMap<_, _> = topics.collect_compact();
+    let names: Vec<&str> = topics.keys().copied().collect();
+    let mut found = min_in_sync(client, &names);
+    found.retain(|(topic, min)| {
+        (topics.get(&**topic)).is_some_and(|replicas| lacks_spare_replica(*replicas, *min))
+    });
+    found.into_iter().map(|(topic, _)| topic).collect()
+}
+
+/// Each topic's configured `min.insync.replicas`, if the user may describe it.
+fn min_in_sync(client: &mut Client, topics: &[&str]) -> Vec<(String, usize)> {
+    let mut found = Vec::new();
+    for names in topics.chunks(TOPICS_PER_REQUEST) {
         let described = client.describe_topics_configs(names, Some(&[MIN_IN_SYNC]));
         for (topic, configs) in described.unwrap_or_default() {
             let config = configs
                 .into_iter()
                 .flatten()
                 .find(|it| it.name == MIN_IN_SYNC);
-            let min: usize = config.and_then(|it| it.value?.parse().ok()).unwrap_or(0);
-            let below = topics
-                .get(&*topic)
-                .into_iter()
-                .flatten()
-                .filter(|it| it.1 < min);
-            found.extend(below.map(|(index, _)| format!("{topic}-{index}")));
+            let min: Option<usize> = config.and_then(|it| it.value?.parse().ok());
+            found.extend(min.map(|it| (topic, it)));
         }
     }
     found

@@ -24,7 +24,7 @@ pub(super) struct Entry<'a> {
 #[derive(Debug)]
 pub(super) struct Cause<'a> {
     pub reason: &'a str,
-    /// Partitions of internal topics come last.
+    /// Partitions, or whole topics. Those of internal topics come last.
     pub partitions: Vec<&'a str>,
 }
 
@@ -47,7 +47,13 @@ impl From<Problem> for Entry<'_> {
 
 /// Returns critical problems first, and within a severity, causes before effects.
 pub(super) fn find(report: &Report) -> Vec<Entry<'_>> {
-    let mut found: Vec<_> = of_nodes(report).into_iter().map(Entry::from).collect();
+    let availability = &report.availability;
+    let live = report.brokers.iter().find(|it| {
+        !availability.is_down(it.id) && !availability.unreachable_from_here.contains_key(&it.id)
+    });
+    let commands = Commands::new(live.map(|it| &*it.address));
+    let of_nodes = of_nodes(report, &commands).into_iter();
+    let mut found: Vec<_> = of_nodes.map(Entry::from).collect();
     for disk in &report.disk_problems {
         found.push(Problem::of_disk(disk).into());
     }
@@ -77,16 +83,14 @@ pub(super) fn find(report: &Report) -> Vec<Entry<'_>> {
             &problem.action,
         ));
     }
+    // Last, because it can last for good, and must not push what has just happened off the screen.
+    found.extend(of_spare_replicas(report, &commands));
     found.sort_compact_by_key(|it| it.severity);
     found
 }
 
-fn of_nodes(report: &Report) -> Vec<Problem> {
+fn of_nodes(report: &Report, commands: &Commands) -> Vec<Problem> {
     let (availability, replication) = (&report.availability, report.replication.as_ref());
-    let live = report.brokers.iter().find(|it| {
-        !availability.is_down(it.id) && !availability.unreachable_from_here.contains_key(&it.id)
-    });
-    let commands = Commands::new(live.map(|it| &*it.address));
     let mut outages = Vec::new();
     for (id, address) in &availability.fenced {
         let address = address.as_deref();
@@ -113,13 +117,13 @@ fn of_nodes(report: &Report) -> Vec<Problem> {
         cordoned_brokers: replication.map_or(&[][..], |it| &it.cordoned_brokers),
         outages,
     };
-    let mut found = nodes.problems(&commands);
+    let mut found = nodes.problems(commands);
     let shortfalls = replication.iter().flat_map(|it| &it.short_internal_topics);
-    found.extend(shortfalls.map(|it| Problem::short_internal_topic(it, &commands)));
+    found.extend(shortfalls.map(|it| Problem::short_internal_topic(it, commands)));
     let differing = replication.iter().flat_map(|it| &it.differing_settings);
-    found.extend(differing.map(|it| differing_settings::problem(it, &commands)));
+    found.extend(differing.map(|it| differing_settings::problem(it, commands)));
     let balancing = replication.and_then(|it| it.balancing.as_ref());
-    found.extend(balancing.into_iter().flat_map(|it| it.problems(&commands)));
+    found.extend(balancing.into_iter().flat_map(|it| it.problems(commands)));
     found
 }
 
@@ -143,6 +147,19 @@ fn of_partitions(report: &Report) -> Vec<Entry<'_>> {
         ..entry
     });
     found.collect()
+}
+
+fn of_spare_replicas<'a>(report: &'a Report, commands: &Commands) -> Option<Entry<'a>> {
+    let topics = &report.availability.no_spare_replica_topics;
+    let mut names: Vec<&str> = topics.iter().map(String::as_str).collect();
+    names.sort_compact_by_key(|it| it.starts_with("__"));
+    (!topics.is_empty()).then(|| Entry {
+        causes: vec![Cause {
+            reason: "the replication factor is not above min.insync.replicas",
+            partitions: names,
+        }],
+        ..Problem::no_spare_replica(topics, commands).into()
+    })
 }
 
 /// The under-replicated partitions that are below min.insync.replicas, and the others.
@@ -174,6 +191,7 @@ fn is_new(report: &Report, problem: &Reported) -> bool {
         "no_controller"
         | "node_down"
         | "zookeeper_ignored"
+        | "no_spare_replica"
         | "short_internal_topic"
         | "fragile_quorum"
         | balancing::KIND

@@ -24,6 +24,7 @@ pub(super) struct Replication {
     pub balancing: Option<BalancingStatus>,
     pub under_min_isr_partitions: Vec<String>,
     pub single_copy_topics: Vec<String>,
+    pub no_spare_replica_topics: Vec<String>,
     pub short_internal_topics: Vec<Shortfall>,
     pub differing_settings: Vec<DifferingSetting>,
     pub replica_lag: Vec<FollowerLag>,
@@ -40,6 +41,7 @@ impl Replication {
             balancing: status.balancing,
             under_min_isr_partitions: status.under_min_isr_partitions,
             single_copy_topics: status.single_copy_topics,
+            no_spare_replica_topics: status.no_spare_replica_topics,
             short_internal_topics: status.short_internal_topics,
             differing_settings: status.differing_settings,
             replica_lag: status.replica_lag,
@@ -48,7 +50,12 @@ impl Replication {
     }
 
     /// Fills in the names that admin HTTP has hidden, where the Kafka protocol reveals them.
-    pub fn name_topics(&mut self, info: &ClusterInfo, under_min_isr: impl FnOnce() -> Vec<String>) {
+    pub fn name_topics(
+        &mut self,
+        info: &ClusterInfo,
+        under_min_isr: impl FnOnce() -> Vec<String>,
+        without_spare_replica: impl FnOnce() -> Vec<String>,
+    ) {
         fill_hidden(&mut self.single_copy_topics, || {
             (info.topics.iter())
                 .filter(|it| it.partitions.iter().any(|it| it.replicas.len() == 1))
@@ -56,6 +63,7 @@ impl Replication {
                 .collect()
         });
         fill_hidden(&mut self.under_min_isr_partitions, under_min_isr);
+        fill_hidden(&mut self.no_spare_replica_topics, without_spare_replica);
     }
 
     pub fn has_trouble(&self) -> bool {
@@ -86,12 +94,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hidden_partitions_below_min_isr_get_the_names_that_are_known() {
+    fn hidden_partitions_and_topics_get_the_names_that_are_known() {
         let names = |list: &[&str]| list.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>();
         let mut status = ClusterStatus::default();
         status.under_min_isr_partitions = names(&[HIDDEN, "b-0", HIDDEN]);
+        status.no_spare_replica_topics = names(&[HIDDEN, HIDDEN]);
         let mut replication = Replication::new(status, Vec::new());
-        replication.name_topics(&ClusterInfo::default(), || names(&["b-0", "c-0"]));
+        replication.name_topics(
+            &ClusterInfo::default(),
+            || names(&["b-0", "c-0"]),
+            || names(&["d"]),
+        );
+        assert_eq!(replication.no_spare_replica_topics, ["d", HIDDEN]);
         assert_eq!(replication.under_min_isr_partitions, ["c-0", "b-0", HIDDEN]);
     }
 }

@@ -18,7 +18,7 @@ use ringmain_status::problems::{Commands, Nodes, Observer, Outage, Problem, Seve
 use ringmain_status::stats::query::{GrowingLag, NodeOverview};
 use ringmain_status::stats::shell_word;
 
-/// The most partitions or cores that one problem names.
+/// The most topics, partitions or cores that one problem names.
 const NAMED_MAX: usize = 3;
 /// The most groups that are reported as separate problems.
 const GROUPS_MAX: usize = 5;
@@ -75,6 +75,7 @@ pub(super) fn find(
     }
     finder.node_id = None;
     finder.check_partitions(image, cluster);
+    finder.check_spare_replicas(&cluster.no_spare_replica_topics);
     for shortfall in &cluster.short_internal_topics {
         finder.push(Problem::short_internal_topic(shortfall, &finder.commands));
     }
@@ -187,6 +188,19 @@ impl Finder<'_> {
         }
         let topic = named.first().and_then(|it| self.visible_topic(it));
         self.push(problem).topic = topic.map(str::to_owned);
+    }
+
+    fn check_spare_replicas(&mut self, topics: &[String]) {
+        if topics.is_empty() {
+            return;
+        }
+        let visible = (topics.iter()).filter(|it| (self.may_see)(ResourceType::Topic, it));
+        let named: Vec<&String> = visible.take(NAMED_MAX).collect();
+        let mut problem = Problem::no_spare_replica(topics, &self.commands);
+        if !named.is_empty() {
+            problem.summary += &format!(": {}", listed(&named, topics.len()));
+        }
+        self.push(problem).topic = named.first().map(|it| (*it).clone());
     }
 
     fn check_disks(&mut self, report: &NodeOverview) {

@@ -81,6 +81,23 @@ fn hidden_topics_are_counted_and_not_named() {
 }
 
 #[test]
+fn topics_without_a_spare_replica_are_one_warning_that_names_the_visible_ones() {
+    let mut cluster = cluster(&[BrokerState::Active]);
+    cluster.no_spare_replica_topics = ["secret", "t"].map(str::to_owned).into();
+    let found = problems(&cluster, json!({}));
+    assert_eq!(kinds(&found), "no_spare_replica");
+    assert_eq!(found[0].severity, Warning);
+    assert!(found[0].summary.starts_with("2 topics without"));
+    assert!(found[0].summary.ends_with(": t and 1 more"));
+    assert_eq!(found[0].topic.as_deref(), Some("t"));
+    assert!(!found[0].action.contains("transaction"));
+
+    cluster.no_spare_replica_topics = vec!["__transaction_state".to_owned()];
+    let found = problems(&cluster, json!({}));
+    assert!(found[0].action.contains("transaction.state.log.min.isr"));
+}
+
+#[test]
 fn a_group_name_cannot_change_the_command_that_it_is_in() {
     let all = all_problems();
     let groups = all.iter().filter(|it| it.kind == "growing_lag");
