@@ -310,14 +310,25 @@ pub struct Verified {
     /// The source's first offset, which is below `from` if this side has deleted more. `None` from a node of 0.5.0 or earlier.
     #[serde(default)]
     pub source_start: Option<i64>,
+    /// This side's first offset, which is below `from` if the source has deleted more. `None` as for `source_start`.
+    #[serde(default)]
+    pub start: Option<i64>,
     #[serde(flatten)]
     pub tally: Tally,
+    /// Records that only the source has, and whose keys may have been deleted here since the promotion, with tombstones
+    /// that have expired.
+    #[serde(default)]
+    pub undecided_records: u64,
     pub difference: Option<String>,
+    /// Names the state that the leader keeps until the next request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
 }
 
 impl Verified {
     pub fn is_done(&self) -> bool {
-        self.difference.is_some() || self.next.is_some_and(|next| next >= self.until)
+        let is_compared = self.next.is_some_and(|next| next >= self.until);
+        self.difference.is_some() || (is_compared && self.token.is_none())
     }
 }
 

@@ -9,6 +9,7 @@ use ringmain_cluster::links::FirstCopy;
 use ringmain_engine::partition::LeaderEpochs;
 use ringmain_engine::partition::derived_state::Replayed;
 use ringmain_engine::partition::mirror::comparison::{Tally, compare};
+use ringmain_engine::partition::mirror::losses::{LossSearch, Side, check_deleted};
 use ringmain_engine::partition::mirror::{Cursor, MirrorPosition, MirrorRules, SourceRead};
 use ringmain_protocol::batch::write_crc;
 use ringmain_protocol::wire::Reader;
@@ -102,12 +103,15 @@ fn follow(choice: u8, log_start: i64, high_watermark: i64, batches: &[u8]) -> bo
             assert!(end <= append.end);
             has_appended = true;
             let range = (append.from, append.end);
+            let mut search = LossSearch::new(8);
             let _ = compare(
                 (&append.batches, batches),
                 range,
-                choice & 16 != 0,
+                (choice & 16 != 0).then_some(&mut search),
                 &mut Tally::default(),
             );
+            let _ = search.note_later(Side::Theirs, batches, append.from);
+            let _ = check_deleted(batches, append.from..append.end, now);
         }
         cursor.interrupt();
     }

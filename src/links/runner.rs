@@ -15,6 +15,7 @@ use super::source::{Access, SourceMetadata};
 use super::source_metadata::{self, CopyFailure};
 use super::status::{self, Rates};
 use super::sync::{self, SyncStatus};
+use super::verify::Paused;
 use super::{LinkHost, source_offsets};
 use ringmain_base::Offset;
 use ringmain_base::sync::lock;
@@ -40,6 +41,7 @@ pub(super) struct Runner {
     access: OnceLock<Result<Arc<Access>, String>>,
     shared: Mutex<Shared>,
     woken: Condvar,
+    pub paused: Paused,
 }
 
 #[derive(Default)]
@@ -75,6 +77,7 @@ impl Runner {
             access: OnceLock::new(),
             shared: Mutex::default(),
             woken: Condvar::new(),
+            paused: Paused::default(),
         });
         this.spawn_when_possible("link", Self::work);
         this.spawn_when_possible("link-directory", |it| source_metadata::run(it));
@@ -197,6 +200,7 @@ impl Runner {
             if Instant::now() >= sample_at {
                 sample_at = Instant::now() + SAMPLE_INTERVAL;
                 self.shared().rates.sample(Instant::now());
+                self.paused.expire(Instant::now());
                 status::report_stalls(self, &image);
                 status::publish_metrics(self, &image);
             }
@@ -419,7 +423,7 @@ pub(super) fn has_other_history(image: &MetadataImage, key: PartitionKey) -> boo
 }
 
 /// Kafka Streams deletes processed records from its repartition topics, which have no other retention.
-fn is_purged_when_read(defaults: &TopicDefaults, topic: &TopicImage) -> bool {
+pub(super) fn is_purged_when_read(defaults: &TopicDefaults, topic: &TopicImage) -> bool {
     topic.name.ends_with("-repartition") && {
         let config = TopicConfig::from_overrides(defaults, &topic.overrides);
         !config.cleanup_policy.compact && config.retention_ms.or(config.retention_bytes).is_none()

@@ -1,35 +1,77 @@
-//! `link verify` on a partition's leader: reads both sides, and compares them batch by batch.
+//! `link verify` on a partition's leader: reads both sides for the [`passes`] of a comparison, in steps.
 
-use std::collections::BTreeSet;
+mod passes;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures_lite::future::block_on;
 use kafka_protocol::ResponseError;
 
 use super::LinkHost;
 use super::api::Verified;
 use super::fetcher::RESPONSE_BYTES_MAX;
-use super::runner::{Runner, tombstone_retention_ms};
+use super::runner::{Runner, is_purged_when_read};
 use super::source::{Source, refusal};
-use ringmain_base::Offset;
-use ringmain_client::fetch_response::whole_batches;
+use passes::{Failure, Logs, Passes, Read, Removals};
+use ringmain_base::sync::lock;
+use ringmain_base::{LeaderEpoch, Offset, TimestampMs, TopicId};
 use ringmain_client::source::{FetchLimits, SourceFetch};
 use ringmain_client::topics::{EARLIEST, LATEST};
-use ringmain_engine::partition::mirror::comparison::compare;
-use ringmain_engine::partition::mirror::replica::LINK_COORDINATOR_EPOCH;
-use ringmain_protocol::batch::Attributes;
-use ringmain_protocol::marker::EndMarker;
-use ringmain_storage::BatchView;
+use ringmain_config::TopicConfig;
+use ringmain_engine::partition::PartitionError;
+use ringmain_engine::partition::mirror::losses::{LossSearch, Side};
+use ringmain_engine::shard::mirrors::Holdings;
+use ringmain_protocol::compaction::gap_filler;
 use ringmain_storage::log_manager::PartitionKey;
 
 /// A request returns its partial results after this time.
 const TIME_MAX: Duration = Duration::from_secs(2);
 const EMPTY_FETCHES_MAX: u32 = 20;
+const EMPTY_FETCH_WAIT_MS: i32 = 100;
 const READ_BYTES: usize = 2 << 20;
 /// How long one read waits for this cluster's object store, and how often it looks for the result.
 const LOAD_WAIT_MAX: Duration = Duration::from_secs(30);
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The keys that one comparison follows at a time, in a table of 37 MiB. More keys take further passes.
+const KEYS_MAX: usize = 400_000;
+/// A link's comparisons that wait for their next step. Beyond either limit the oldest is forgotten, and fails.
+const PAUSED_MAX: usize = 4;
+const PAUSE_MAX: Duration = Duration::from_secs(120);
+
+/// The comparisons that wait for their next step, oldest first.
+#[derive(Default)]
+pub(super) struct Paused(Mutex<VecDeque<(String, PartitionKey, Instant, Passes)>>);
+
+impl Paused {
+    pub fn expire(&self, now: Instant) {
+        lock(&self.0).retain(|(_, _, since, _)| now < *since + PAUSE_MAX);
+    }
+
+    /// Returns the token.
+    fn keep(&self, key: PartitionKey, passes: Passes) -> String {
+        let (mut all, token) = (lock(&self.0), TopicId::random().to_string());
+        if all.len() == PAUSED_MAX {
+            all.pop_front();
+        }
+        all.push_back((token.clone(), key, Instant::now(), passes));
+        token
+    }
+
+    fn take(&self, token: &str, key: PartitionKey) -> Result<Passes, String> {
+        let mut all = lock(&self.0);
+        let place = all.iter().position(|it| it.0 == token && it.1 == key);
+        let paused = place.and_then(|at| all.remove(at));
+        paused.map(|it| it.3).ok_or_else(|| {
+            format!(
+                "the node has forgotten the comparison, since it was paused, the link has changed, or more than {PAUSED_MAX} run at once; run it again"
+            )
+        })
+    }
+}
 
 /// Continues comparing the partitions, in order. An error does not mean that the data differs.
 pub(super) fn step(
@@ -56,7 +98,8 @@ pub(super) fn step(
         let (topic, mirror) =
             found.ok_or_else(|| failed("it is no mirror of this link".to_owned()))?;
         count += 1;
-        if !image.links().was_mirror(topic.key(partition)) {
+        let (key, token) = (topic.key(partition), verified.token.take());
+        if !image.links().was_mirror(key) {
             verified.next = Some(0);
             continue;
         }
@@ -70,7 +113,7 @@ pub(super) fn step(
         };
         let mut sides = Sides {
             host: &runner.host,
-            key: topic.key(partition),
+            key,
             source: &mut source,
             address,
             fetch: SourceFetch {
@@ -80,20 +123,35 @@ pub(super) fn step(
                 leader_epoch,
                 offset: 0,
             },
-            is_compacted: tombstone_retention_ms(&defaults, topic).is_some(),
-            sealed_at: mirror.seals.get(&partition).map(|it| it.end),
+            config: TopicConfig::from_overrides(&defaults, &topic.overrides),
+            is_purged: is_purged_when_read(&defaults, topic),
         };
         if verified.next.is_none() {
-            sides.begin(verified).map_err(failed)?;
+            let sealed_at = mirror.seals.get(&partition).map(|it| it.end);
+            sides.begin(verified, sealed_at).map_err(failed)?;
         }
-        while !verified.is_done() {
-            sides.compare_next(verified).map_err(failed)?;
-            if Instant::now() >= deadline {
-                break;
+        let is_compacted = sides.config.cleanup_policy.compact;
+        let mut passes = match token {
+            Some(token) => runner.paused.take(&token, key).map_err(failed)?,
+            None => Passes::new(is_compacted.then(|| LossSearch::new(KEYS_MAX))),
+        };
+        while !passes.is_done() && verified.difference.is_none() {
+            match passes.advance(&mut sides, verified) {
+                Ok(()) if !passes.is_done() && Instant::now() >= deadline => {
+                    verified.token = Some(runner.paused.keep(key, passes));
+                    break;
+                }
+                Ok(()) => {}
+                Err(Failure::Difference(difference)) => verified.difference = Some(difference),
+                Err(Failure::Error(error)) => return Err(failed(error)),
             }
         }
+        // A stop is the cause of whatever else differs.
         if let Some(stop) = mirror.stops.get(&partition).filter(|_| verified.is_done()) {
-            verified.difference.get_or_insert_with(|| stop.to_string());
+            verified.difference = Some(match verified.difference.take() {
+                Some(difference) => format!("{difference}; {stop}"),
+                None => stop.to_string(),
+            });
         }
         if Instant::now() >= deadline {
             break;
@@ -109,8 +167,8 @@ struct Sides<'a> {
     source: &'a mut Source,
     address: &'a str,
     fetch: SourceFetch<'a>,
-    is_compacted: bool,
-    sealed_at: Option<Offset>,
+    config: TopicConfig,
+    is_purged: bool,
 }
 
 impl Sides<'_> {
@@ -122,46 +180,50 @@ impl Sides<'_> {
         offsets[0].map_err(refusal)
     }
 
-    /// The later of both log starts, and our high watermark.
-    fn range(&mut self) -> Result<(i64, Offset), String> {
-        let ours = block_on(self.host.shards.ranges(vec![self.key]))
-            .pop()
-            .ok_or("the node is stopping")?;
-        let (start, end) = ours.map_err(|it| it.to_string())?;
-        Ok((self.source_offset(EARLIEST)?.max(start.0), end))
+    fn holdings(&self) -> Result<Holdings, String> {
+        block_on(self.host.shards.holdings(self.key)).map_err(|it| it.to_string())
     }
 
-    fn begin(&mut self, verified: &mut Verified) -> Result<(), String> {
-        let (start, end) = self.range()?;
-        (verified.from, verified.next) = (start, Some(start));
-        verified.until = self.sealed_at.unwrap_or(end).0;
+    fn begin(&mut self, verified: &mut Verified, sealed_at: Option<Offset>) -> Result<(), String> {
+        let (ours, source_start) = (self.holdings()?, self.source_offset(EARLIEST)?);
+        (verified.start, verified.source_start) = (Some(ours.start.0), Some(source_start));
+        verified.from = source_start.max(ours.start.0);
+        verified.next = Some(verified.from);
+        verified.until = sealed_at.unwrap_or(ours.high_watermark).0;
         verified.source_end = self.source_offset(LATEST)?;
-        verified.source_start = Some(self.source_offset(EARLIEST)?);
         Ok(())
     }
 
     /// Reads our batches from either tier.
-    fn read_ours(&self, from: i64) -> Result<Bytes, String> {
+    fn read_ours(&self, from: i64) -> Result<Read, Failure> {
         let deadline = Instant::now() + LOAD_WAIT_MAX;
         while Instant::now() < deadline {
-            let read = self.host.shards.read(self.key, Offset(from), READ_BYTES);
-            match read.map_err(|it| it.to_string())? {
-                Some(batches) => return Ok(batches),
-                None => std::thread::sleep(LOAD_POLL_INTERVAL),
+            match self.host.shards.read(self.key, Offset(from), READ_BYTES) {
+                Ok(Some(batches)) => return Ok(Read::Batches(batches)),
+                Ok(None) => std::thread::sleep(LOAD_POLL_INTERVAL),
+                Err(error) => {
+                    let start = self.holdings()?.start.0;
+                    return match error {
+                        _ if start > from => Ok(Read::RetryAt(start)),
+                        PartitionError::Storage(_) => Err(Failure::Difference(format!(
+                            "this copy cannot be read at offset {from}: {error}"
+                        ))),
+                        _ => Err(error.to_string().into()),
+                    };
+                }
             }
         }
-        Err(format!(
+        Err(Failure::Error(format!(
             "the object store has not returned offset {from}; see `ringmain tier status`"
-        ))
+        )))
     }
 
-    fn compare_next(&mut self, verified: &mut Verified) -> Result<(), String> {
-        let from = verified.next.unwrap_or_default();
+    fn read_theirs(&mut self, from: i64) -> Result<Read, Failure> {
         let wanted = [SourceFetch {
             offset: from,
             ..self.fetch
         }];
-        let limits = FetchLimits {
+        let mut limits = FetchLimits {
             wait_ms: 0,
             bytes: READ_BYTES as i32,
             partition_bytes: READ_BYTES as i32,
@@ -174,72 +236,86 @@ impl Sides<'_> {
             })?;
             // A source that throttles its client responds with no partitions.
             let Some(it) = fetched.pop().flatten() else {
-                return Ok(());
+                return Ok(Read::RetryAt(from));
             };
             // A tiered source returns no batches while it waits for its object store.
             if it.error_code != 0 || !it.batches.is_empty() || it.high_watermark <= from {
                 break it;
             }
-            attempts += 1;
-            if attempts == EMPTY_FETCHES_MAX {
-                return Err(format!(
+            (attempts, limits.wait_ms) = (attempts + 1, EMPTY_FETCH_WAIT_MS);
+            if attempts < EMPTY_FETCHES_MAX {
+                continue;
+            }
+            if !self.config.cleanup_policy.compact {
+                return Err(Failure::Error(format!(
                     "the source returns nothing for offset {from}; if the topic is tiered there, check its object store"
-                ));
+                )));
             }
+            // Kafka 3's compaction may remove the last batches of a log.
+            let last = Offset(it.high_watermark - 1);
+            return Ok(Read::Batches(gap_filler(last, 0, LeaderEpoch::UNKNOWN)));
         };
-        let ours = self.read_ours(from);
-        if theirs.error_code != 0 || ours.is_err() {
-            let (start, _) = self.range()?;
+        let code = theirs.error_code;
+        if code != 0 {
+            let start = self.source_offset(EARLIEST)?;
             if start > from {
-                // Retention has overtaken the comparison.
-                verified.next = Some(start);
-                return Ok(());
+                return Ok(Read::RetryAt(start));
             }
-            if ![0, ResponseError::OffsetOutOfRange.code()].contains(&theirs.error_code) {
-                return Err(refusal(theirs.error_code));
+            if code == ResponseError::KafkaStorageError.code() {
+                return Err(Failure::Difference(format!(
+                    "the source cannot be read at offset {from}: a segment or a disk is missing or damaged there (KAFKA_STORAGE_ERROR)"
+                )));
+            }
+            if code != ResponseError::OffsetOutOfRange.code() {
+                return Err(refusal(code).into());
             }
         }
-        let ours = ours?;
-        let batches = theirs.batches.freeze();
-        // Exclude a failover's abort markers, unless the source was itself failed over and has them too. Ours are then
-        // copies.
-        if self.sealed_at.is_some()
-            && without_final_aborts(batches.clone(), verified.until) == verified.until
-        {
-            verified.until = without_final_aborts(ours.clone(), verified.until);
-        }
-        let range = (Offset(from), Offset(verified.until));
-        match compare(
-            (&ours, &batches),
-            range,
-            self.is_compacted,
-            &mut verified.tally,
-        ) {
-            Ok(next) if next.0 > from || next.0 >= verified.until => verified.next = Some(next.0),
-            Ok(_) => {
-                let until = verified.until;
-                verified.difference = Some(format!(
-                    "the source has nothing at offset {from}, and this copy goes on to {until}"
-                ));
-            }
-            Err(difference) => verified.difference = Some(difference),
-        }
-        Ok(())
+        Ok(Read::Batches(theirs.batches.freeze()))
     }
 }
 
-/// Lowers `until` past a failover's trailing abort markers. If a leader fails between writing them and reporting, the
-/// next leader's report counts them as copied.
-fn without_final_aborts(batches: Bytes, mut until: i64) -> i64 {
-    let batches: Vec<Bytes> = whole_batches(batches).collect();
-    for batch in batches.iter().rev() {
-        if let Ok(header) = BatchView::header(batch)
-            && header.last_offset().next().0 == until
-            && Attributes(header.attributes()).is_control()
-            && matches!(EndMarker::decode(batch), Ok(Some(it)) if it.coordinator_epoch == LINK_COORDINATOR_EPOCH)
-        {
-            until -= 1;
+impl Logs for Sides<'_> {
+    fn start(&mut self, side: Side) -> Result<i64, String> {
+        match side {
+            Side::Ours => Ok(self.holdings()?.start.0),
+            Side::Theirs => self.source_offset(EARLIEST),
         }
     }
-    until
+
+    fn high_watermark(&mut self, side: Side) -> Result<i64, String> {
+        match side {
+            Side::Ours => Ok(self.holdings()?.high_watermark.0),
+            Side::Theirs => self.source_offset(LATEST),
+        }
+    }
+
+    fn read(&mut self, side: Side, from: i64) -> Result<Read, Failure> {
+        match side {
+            Side::Ours => self.read_ours(from),
+            Side::Theirs => self.read_theirs(from),
+        }
+    }
+
+    fn is_copying(&self) -> bool {
+        let image = self.host.state.image();
+        let mirror = image.links().mirror(self.key.topic_id);
+        mirror.is_some_and(|it| it.is_fetching())
+    }
+
+    fn removals(&mut self) -> Result<Removals, String> {
+        let (ours, config) = (self.holdings()?, &self.config);
+        // Retention by size leaves at least the limit. Compaction may then leave less, and so does a mirror's lag.
+        let may_be_smaller = config.cleanup_policy.compact || self.is_copying();
+        let is_full = |limit: u64| may_be_smaller || ours.size_bytes.is_none_or(|it| it >= limit);
+        let deletes = config.cleanup_policy.delete;
+        let deletes_any =
+            self.is_purged || (deletes && config.retention_bytes.is_some_and(is_full));
+        let kept_ms = config.retention_ms.filter(|_| deletes).unwrap_or(u64::MAX);
+        let expired_before = TimestampMs(TimestampMs::now().0.saturating_sub_unsigned(kept_ms));
+        Ok(Removals {
+            dropped_below: ours.dropped_below,
+            gaps: ours.gaps,
+            expired_before: (!deletes_any).then_some(expired_before),
+        })
+    }
 }

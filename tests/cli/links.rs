@@ -10,6 +10,7 @@ mod secrets;
 mod stalls;
 mod tombstones;
 mod traffic;
+mod verify;
 
 use std::time::{Duration, Instant};
 

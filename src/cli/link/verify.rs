@@ -25,9 +25,9 @@ Examples:
   ringmain link verify old
   ringmain link verify old --topic orders --json
 
-It reads all that both sides have, and compares offsets and every byte under the checksum. Batches
-that compaction has changed on one side are counted apart. The exit code is 1 if the sides differ,
-or if a topic of the source matches the link's filter and has no mirror.")]
+It reads all that both sides have, and compares offsets and every byte under the checksum. The exit
+code is 1 if the sides differ, if either lacks records and neither compaction nor retention explains
+that, or if a topic of the source matches the link's filter and has no mirror.")]
 pub(super) struct VerifyArgs {
     #[command(flatten)]
     selection: Selection,
@@ -205,18 +205,38 @@ fn print(results: &[Verified], differing: usize, unmirrored: &[Note]) -> Result<
     );
     if total.compacted_batches > 0 {
         line += &format!(
-            "; {} more are compacted on one side, and were not compared",
+            "; {} more are compacted on one side",
             grouped(total.compacted_batches)
         );
     }
-    let only_at_source =
-        |it: &Verified| u64::try_from(it.from.saturating_sub(it.source_start?)).ok();
-    let deleted_here = results.iter().filter_map(only_at_source);
-    let deleted_here = deleted_here.fold(0, u64::saturating_add);
-    if deleted_here > 0 {
+    let sum = |count: fn(&Verified) -> Option<i64>| {
+        let counts = results
+            .iter()
+            .filter_map(|it| u64::try_from(count(it)?).ok());
+        counts.fold(0, u64::saturating_add)
+    };
+    for (holder, offsets) in [
+        (
+            "the source",
+            sum(|it| it.from.checked_sub(it.source_start?)),
+        ),
+        (
+            "this copy",
+            sum(|it| it.from.min(it.until).checked_sub(it.start?)),
+        ),
+    ] {
+        if offsets > 0 {
+            line += &format!(
+                "; not compared, because only {holder} still has them: {}",
+                RecordCount::of_offsets(offsets)
+            );
+        }
+    }
+    let undecided = sum(|it| it.undecided_records.try_into().ok());
+    if undecided > 0 {
         line += &format!(
-            "; not compared, because only the source still has them: {}",
-            RecordCount::of_offsets(deleted_here)
+            "; undecided, because only the source has them and their keys may have been deleted here since the promotion: {}",
+            counted(undecided, "record")
         );
     }
     if all_behind > 0 {

@@ -3,6 +3,7 @@
 pub mod pages;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -59,6 +60,20 @@ pub enum LinkedOutcome {
     Failed(String),
 }
 
+/// What one of this node's replicas has, and lacks.
+#[derive(Debug, Clone)]
+pub struct Holdings {
+    /// The first offset in either tier.
+    pub start: Offset,
+    pub high_watermark: Offset,
+    /// `None` if the topic is tiered.
+    pub size_bytes: Option<u64>,
+    /// See [`Partition::dropped_below`].
+    pub dropped_below: Offset,
+    /// The offsets of missing segments.
+    pub gaps: Vec<Range<Offset>>,
+}
+
 /// Reaches the shards from outside. Its methods return nothing while the shards stop. Those that are not `async` block.
 #[derive(Clone)]
 pub struct MirrorPort(pub ShardsHandle);
@@ -103,6 +118,18 @@ impl MirrorPort {
     pub async fn ranges(&self, keys: Vec<PartitionKey>) -> Outcomes<(Offset, Offset)> {
         let call = Inspect(|it| (it.earliest_offset(), it.high_watermark()));
         self.call(call, keys).await
+    }
+
+    pub async fn holdings(&self, key: PartitionKey) -> Result<Holdings, PartitionError> {
+        let call = Inspect(|it| Holdings {
+            start: it.earliest_offset(),
+            high_watermark: it.high_watermark(),
+            size_bytes: it.tier().is_none().then(|| it.size_bytes()),
+            dropped_below: it.dropped_below(),
+            gaps: it.log().gaps(),
+        });
+        let holdings = self.call(call, vec![key]).await.pop();
+        holdings.unwrap_or(Err(PartitionError::Stopping))
     }
 
     /// Reads committed batches from the offset on. Returns `None` while they are being loaded from the object store.

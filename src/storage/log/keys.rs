@@ -191,7 +191,7 @@ pub(crate) fn is_aborted(header: &BatchHeader, derived: &impl DerivedState) -> b
 
 /// Two 64-bit hashes of a key, with secret per-process seeds, so that clients cannot craft collisions. The first
 /// selects the table, and the second the slot.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct KeyHash(u64, u64);
 
 impl KeyHash {
@@ -199,6 +199,11 @@ impl KeyHash {
         static HASHERS: LazyLock<[RandomState; 2]> = LazyLock::new(Default::default);
         let [one, other] = &*HASHERS;
         Self(one.hash_one(key), other.hash_one(key))
+    }
+
+    /// Spreads keys evenly over all numbers.
+    pub fn rank(self) -> u64 {
+        self.0
     }
 
     fn table(self) -> usize {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
+use super::losses::{LossSearch, Side};
 use super::{Refusal, next_batch};
 use ringmain_base::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use ringmain_protocol::batch::Attributes;
@@ -105,73 +106,73 @@ impl Tally {
 }
 
 /// Compares what both sides have returned for a read at `from`, below `until`. Returns where to read next, or the
-/// first difference.
+/// first difference. The sides of a compacted topic may lack records, which its `search` then judges.
 pub fn compare(
     (ours, theirs): (&[u8], &[u8]),
     (from, until): (Offset, Offset),
-    is_compacted: bool,
+    mut search: Option<&mut LossSearch>,
     tally: &mut Tally,
 ) -> Result<Offset, String> {
-    let (mut ours, our_end) =
-        batches(ours, from).map_err(|it| format!("this copy is damaged: {it}"))?;
-    let (mut theirs, their_end) =
-        batches(theirs, from).map_err(|it| format!("the source is damaged: {it}"))?;
+    let (mut ours, our_end) = batches(Side::Ours, ours, from)?;
+    let (mut theirs, their_end) = batches(Side::Theirs, theirs, from)?;
     // Beyond the end of the shorter read, a batch that only one side returned is not necessarily missing.
     let end = our_end.min(their_end).min(until);
     loop {
-        let first = |side: &VecDeque<BatchView<'_>>| {
-            side.front()
-                .map(Fingerprint::of)
-                .filter(|it| it.base_offset < end)
+        let bases = [&ours, &theirs].map(|side| side.front().map(BatchView::base_offset));
+        let Some(base) = bases.into_iter().flatten().min().filter(|it| *it < end) else {
+            return Ok(end);
         };
-        let (lone, holder, base) = match (first(&ours), first(&theirs)) {
-            (None, None) => return Ok(end),
-            (Some(one), Some(other)) if one.base_offset == other.base_offset => {
-                let [our, their] = [&mut ours, &mut theirs]
-                    .map(|side| side.pop_front().map(|it| &it.bytes()[CRC_AT..]));
-                match one.match_with(&other) {
-                    BatchMatch::Same if our == their => tally.add(Tally {
-                        batches: 1,
-                        records: match Attributes(one.attributes).is_control() {
-                            true => 0,
-                            false => one.records.unsigned_abs().into(),
-                        },
-                        bytes: one.len as u64,
-                        compacted_batches: 0,
-                    }),
-                    BatchMatch::Compacted if is_compacted => tally.compacted_batches += 1,
-                    _ => return Err(format!("the batches at offset {} differ", one.base_offset)),
+        let forms = [&mut ours, &mut theirs].map(|side| {
+            let is_next = side.front().is_some_and(|it| it.base_offset() == base);
+            is_next.then(|| side.pop_front()).flatten()
+        });
+        let is_same = match forms {
+            [Some(our), Some(their)] => {
+                match Fingerprint::of(&our).match_with(&Fingerprint::of(&their)) {
+                    BatchMatch::Same if our.bytes()[CRC_AT..] == their.bytes()[CRC_AT..] => {
+                        tally.add(Tally {
+                            batches: 1,
+                            records: match Attributes(our.attributes()).is_control() {
+                                true => 0,
+                                false => our.records_count().unsigned_abs().into(),
+                            },
+                            bytes: our.len() as u64,
+                            compacted_batches: 0,
+                        });
+                        true
+                    }
+                    BatchMatch::Compacted if search.is_some() => false,
+                    _ => return Err(format!("the batches at offset {base} differ")),
                 }
-                continue;
             }
-            (Some(one), other) if other.is_none_or(|it| one.base_offset < it.base_offset) => {
-                (&mut ours, "this copy", one.base_offset)
+            _ if search.is_some() => false,
+            [our, _] => {
+                let holder = our.map_or(Side::Theirs, |_| Side::Ours);
+                return Err(format!("only {holder} has a batch at offset {base}"));
             }
-            (_, other) => (
-                &mut theirs,
-                "the source",
-                other.map_or(end, |it| it.base_offset),
-            ),
         };
-        if !is_compacted {
-            return Err(format!("only {holder} has a batch at offset {base}"));
+        if let Some(search) = &mut search {
+            tally.compacted_batches += u64::from(!is_same);
+            search.note_shared(forms, is_same, &(from..end))?;
         }
-        lone.pop_front();
-        tally.compacted_batches += 1;
     }
 }
 
 /// Returns the batches other than fillers, and the offset after the last batch of any kind.
-fn batches(mut bytes: &[u8], from: Offset) -> Result<(VecDeque<BatchView<'_>>, Offset), String> {
+pub(super) fn batches(
+    side: Side,
+    mut bytes: &[u8],
+    from: Offset,
+) -> Result<(VecDeque<BatchView<'_>>, Offset), String> {
     let (mut batches, mut end) = (VecDeque::new(), from);
     loop {
         let batch = match next_batch(bytes, end) {
             Ok(Some(batch)) => batch,
             Ok(None) => return Ok((batches, end)),
             Err(Refusal::Invalid(offset, reason)) => {
-                return Err(format!("at offset {offset}, {reason}"));
+                return Err(format!("{side} is damaged: at offset {offset}, {reason}"));
             }
-            Err(Refusal::Stop(stop)) => return Err(stop.to_string()),
+            Err(Refusal::Stop(stop)) => return Err(format!("{side} is damaged: {stop}")),
         };
         bytes = &bytes[batch.len()..];
         end = end.max(batch.last_offset().next());

@@ -9,6 +9,7 @@
 
 pub mod comparison;
 pub mod drain;
+pub mod losses;
 pub mod replica;
 pub mod reversal;
 #[cfg(test)]

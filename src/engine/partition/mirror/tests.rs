@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use super::comparison::{Tally, compare};
 use super::drain::{Drain, Ends, Wait};
+use super::losses::LossSearch;
 use super::*;
 use ringmain_protocol::builder::BatchBuilder;
 use ringmain_protocol::compaction::{Markers, Remains, compact, gap_filler};
@@ -318,13 +319,18 @@ fn a_comparison_finds_the_first_difference_and_counts_compaction_apart() {
             false,
             Err("only this copy has a batch at offset 2"),
         ),
+        (
+            partly_compacted(&two(0, b"w")),
+            true,
+            Err("the batches at offset 0 differ"),
+        ),
         (changed, true, Err("the batches at offset 2 differ")),
     ] {
         let mut tally = Tally::default();
         let next = compare(
             (&ours, &theirs),
             (Offset(0), Offset(6)),
-            is_compacted,
+            is_compacted.then(|| LossSearch::new(100)).as_mut(),
             &mut tally,
         );
         let found = next.map(|it| (it.0, tally.batches, tally.compacted_batches));
