@@ -56,6 +56,14 @@ pub struct ReplicaReport {
     pub unwritable: Vec<PartitionKey>,
 }
 
+/// The wall-clock times in a message of the quorum, in milliseconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ClockReading {
+    pub own_ms: i64,
+    /// The cluster's time, if the sender knows it.
+    pub cluster_ms: Option<i64>,
+}
+
 /// Decodes an optional trailing field. Postcard ignores extra bytes after a value, but fails on a missing value.
 pub(crate) fn trailing<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where

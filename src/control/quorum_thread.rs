@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
 use super::transport::{self, Controllers, KafkaClient, Outbound, PeerEvent};
+use ringmain_base::TimestampMs;
 use ringmain_base::compact::CollectCompact;
 use ringmain_base::time::monotonic_now;
 use ringmain_cluster::control::{ControlReceiver, Request};
@@ -311,7 +312,9 @@ impl QuorumThread {
     }
 
     /// Converts from the control plane's clock to the shards' clock.
-    fn share_contact(&self, shared: &SharedQuorumContact) {
+    fn share_contact(&mut self, shared: &SharedQuorumContact) {
+        let own = TimestampMs::now();
+        (shared.clock).set(self.plane.cluster_time(self.origin.elapsed(), own));
         let (mut contact, now) = (self.plane.quorum_contact(), monotonic_now());
         contact.at = now.saturating_sub(self.origin.elapsed().saturating_sub(contact.at));
         shared.set(contact);

@@ -7,10 +7,10 @@ use std::time::Duration;
 use ringmain_base::log::{info, warn};
 use tokio::time::sleep;
 
-use ringmain_base::TimestampMs;
 use ringmain_base::limits::SECURITY_CHANGES_PER_REQUEST_MAX;
 use ringmain_cluster::ControlHandle;
 use ringmain_cluster::controller::delegation_tokens::TokenCommand;
+use ringmain_engine::replica_manager::clock::ClusterClock;
 use ringmain_security::delegation::{SECRET_KEY, TokenAuthority};
 use ringmain_security::node::NodeSecurity;
 use ringmain_status::AdminState;
@@ -20,26 +20,31 @@ pub(super) async fn maintain(
     state: &AdminState,
     security: &NodeSecurity,
     control: &ControlHandle,
+    clock: &ClusterClock,
     expiry_interval: Duration,
 ) -> Infallible {
     let secret_id = security.token_authority().map(TokenAuthority::secret_id);
     tokio::select! {
-        never = run_expiry(state, control, expiry_interval) => never,
+        never = run_expiry(state, control, clock, expiry_interval) => never,
         never = warn_of_other_secrets(state, secret_id), if state.has_broker_role() => never,
     }
 }
 
 /// Only the active controller removes tokens, and it needs no secret to do so. An expired token is unusable even before
 /// its removal.
-async fn run_expiry(state: &AdminState, control: &ControlHandle, interval: Duration) -> Infallible {
+async fn run_expiry(
+    state: &AdminState,
+    control: &ControlHandle,
+    clock: &ClusterClock,
+    interval: Duration,
+) -> Infallible {
     loop {
-        remove_expired(state, control).await;
+        remove_expired(state, control, clock.time_range().earliest.0).await;
         sleep(interval).await;
     }
 }
 
-async fn remove_expired(state: &AdminState, control: &ControlHandle) {
-    let now_ms = TimestampMs::now().0;
+async fn remove_expired(state: &AdminState, control: &ControlHandle, now_ms: i64) {
     let count_expired = || {
         let image = state.image();
         let tokens = image.security().tokens.iter();

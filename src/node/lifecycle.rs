@@ -396,7 +396,7 @@ impl Service<'_> {
                 (self.on_ready)();
                 announce(&ready_line());
                 let interval = self.token_expiry_check_interval;
-                let tokens = delegation_tokens::maintain(self.state, self.security, &self.quorum.control, interval);
+                let tokens = delegation_tokens::maintain(self.state, self.security, &self.quorum.control, &self.quorum.contact.clock, interval);
                 tokio::select! {
                     () = signals.next() => {}
                     never = tokens => match never {},

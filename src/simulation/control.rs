@@ -143,6 +143,9 @@ impl Broker {
     fn tick_control(self: Rc<Self>) {
         self.handle(Event::Tick);
         (self.control.contact).set(self.control.plane.borrow().quorum_contact());
+        let (now, own) = (self.world.clock.now(), self.world.clock.timestamp());
+        let time = self.control.plane.borrow_mut().cluster_time(now, own);
+        self.control.contact.clock.set(time);
         Rc::clone(&self.process).after(TICK_INTERVAL.as_millis() as u64, move || {
             self.tick_control()
         });

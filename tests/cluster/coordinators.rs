@@ -11,6 +11,7 @@ use rdkafka::{Message, Offset, TopicPartitionList};
 use crate::clients::{self, Deliveries};
 use crate::harness::node::Node;
 use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for};
+use crate::repair::assert_consumed;
 use crate::support::batch::Batch;
 use crate::support::{calls, groups, skip, transactions};
 
@@ -173,23 +174,123 @@ fn a_coordinator_that_resumes_does_not_answer_with_the_former_topics_offset() {
     assert_eq!(committed(&cluster, group, TOPIC), -1);
 }
 
-#[test]
-#[ignore = "gate"]
-fn a_transaction_times_out_after_the_death_of_a_coordinator_whose_clock_was_ahead() {
+/// The environment of a node whose clock is off by `shift`, or `None` if the test is skipped.
+fn wrong_clock(shift: &str) -> Option<Vec<(&'static str, String)>> {
     let library = format!(
         "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
         std::env::consts::ARCH
     );
     if !Path::new(&library).exists() {
-        let test = skip::current_test();
-        return skip::unsupported(&test, "it needs libfaketime");
+        skip::unsupported(&skip::current_test(), "it needs libfaketime");
+        return None;
     }
-    let mut cluster = Cluster::configure(3, None, &[]);
-    cluster[3].environment = vec![
+    Some(vec![
         ("LD_PRELOAD", library),
-        ("FAKETIME", "+1d".to_owned()),
+        ("FAKETIME", shift.to_owned()),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
-    ];
+    ])
+}
+
+/// Node 1 is the only voter. Each node coordinates its ids for good, and checks often what has expired.
+fn start_with_fixed_roles() -> Cluster {
+    let mut cluster = Cluster::configure(1, None, &[]);
+    cluster.add_node(1);
+    cluster.add_node(1);
+    let voter = cluster.voters(1).replace("1@", "");
+    for node in &mut cluster.nodes {
+        for (key, value) in [
+            ("min.insync.replicas", "1"),
+            ("offsets.topic.replication.factor", "1"),
+            ("offsets.retention.check.interval.ms", "100"),
+            ("transaction.state.log.replication.factor", "1"),
+            ("transaction.state.log.min.isr", "1"),
+            (
+                "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+                "100",
+            ),
+            (
+                "transaction.remove.expired.transaction.cleanup.interval.ms",
+                "100",
+            ),
+        ] {
+            node.set(key, value);
+        }
+        node.unset("controller.quorum.voters");
+        node.set("controller.quorum.bootstrap.servers", &voter);
+    }
+    cluster.revive();
+    cluster
+}
+
+fn restart(cluster: &mut Cluster, node: i32, environment: Vec<(&'static str, String)>) {
+    cluster[node].kill();
+    cluster[node].environment = environment;
+    cluster.revive();
+}
+
+/// Retention still deletes what is old by the cluster's time. Afterwards the node's other checks have run too.
+fn wait_for_expiry_on(cluster: &Cluster, node: i32) {
+    cluster.create("brief", &[node], &[("retention.ms", "2000")]);
+    cluster.write("brief", "a");
+    wait_equal("the log start", 1, || {
+        cluster.offset("brief", calls::EARLIEST)
+    });
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_clock_that_is_a_year_ahead_expires_nothing_early() {
+    let Some(ahead) = wrong_clock("+365d") else {
+        return;
+    };
+    // The controller, and another node.
+    for node in [1, 2] {
+        let mut cluster = start_with_fixed_roles();
+        cluster.create(TOPIC, &[node], &[]);
+        cluster.write(TOPIC, "kept");
+        let group = &ids_on(&cluster, node, GROUP_KEY, 1)[0];
+        commit(&cluster, group, TOPIC, 1);
+        let id = &ids_on(&cluster, node, TRANSACTION_KEY, 1)[0];
+        transactions::producer(&mut cluster[node].wire(), id);
+
+        restart(&mut cluster, node, ahead.clone());
+        assert_eq!(committed(&cluster, group, TOPIC), 1, "node {node}");
+        wait_for_expiry_on(&cluster, node);
+        cluster[node].wait_log(&["clock differs from the cluster's"]);
+        assert_eq!(cluster.offset(TOPIC, calls::EARLIEST), 0, "node {node}");
+        assert_consumed(&cluster, TOPIC, &["kept"]);
+        assert_eq!(committed(&cluster, group, TOPIC), 1, "node {node}");
+        transactions::await_state(&mut cluster[node].wire(), id, "Empty");
+    }
+}
+
+#[test]
+#[ignore = "gate"]
+fn an_offset_from_a_clock_that_was_a_year_behind_is_kept() {
+    let Some(behind) = wrong_clock("-365d") else {
+        return;
+    };
+    let mut cluster = start_with_fixed_roles();
+    cluster.create(TOPIC, &[1], &[]);
+    let group = &ids_on(&cluster, 2, GROUP_KEY, 1)[0];
+    restart(&mut cluster, 2, behind);
+    cluster[2].wait_log(&["clock differs from the cluster's"]);
+    commit(&cluster, group, TOPIC, 1);
+
+    restart(&mut cluster, 2, Vec::new());
+    assert_eq!(committed(&cluster, group, TOPIC), 1);
+    wait_for_expiry_on(&cluster, 2);
+    assert_eq!(committed(&cluster, group, TOPIC), 1);
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_transaction_times_out_after_the_death_of_a_coordinator_whose_clock_was_ahead() {
+    let Some(ahead) = wrong_clock("+1d") else {
+        return;
+    };
+    let mut cluster = Cluster::configure(3, None, &[]);
+    cluster[3].environment = ahead;
     cluster.revive();
     cluster.wait_healthy();
     cluster.create(TOPIC, &[1, 2], &[]);

@@ -40,6 +40,7 @@ pub enum BrokerMessage {
 mod tests {
     use super::*;
     use crate::image::Overrides;
+    use crate::reports::ClockReading;
 
     /// An empty report from a full disk.
     const REPORT: &[u8] = &[0, 0, 1, 0, 0, 0];
@@ -53,6 +54,24 @@ mod tests {
             BrokerMessage::Heartbeat(it) => &mut it.file,
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn a_message_of_the_quorum_is_that_of_release_0_5_0_and_then_the_clock() {
+        // The sender, an echo, and no position.
+        let released = [0, 7, 4, 1, b'h', 80, 1, 1, 1, b'c', 3, 0];
+        let Ok(Message::Quorum(mut message)) = postcard::from_bytes(&released) else {
+            panic!("not a message of the quorum");
+        };
+        let clock = Some(ClockReading {
+            own_ms: 5,
+            cluster_ms: Some(3),
+        });
+        assert_eq!(std::mem::replace(&mut message.clock, clock), None);
+        let bytes = postcard::to_stdvec(&Message::Quorum(message)).unwrap();
+        assert_eq!(bytes, [&released[..], &[1, 10, 1, 6]].concat());
+        let read: Message = postcard::from_bytes(&bytes).unwrap();
+        assert!(matches!(read, Message::Quorum(it) if it.clock == clock));
     }
 
     /// Release 0.4.0 ignores the bytes after a message.

@@ -26,6 +26,7 @@ use ringmain_base::NodeId;
 use ringmain_config::cluster::ClusterConfig;
 use ringmain_config::{Endpoint, Entries};
 
+mod clocks;
 mod commands;
 mod contact;
 mod lifecycle;
@@ -38,6 +39,7 @@ mod shared_reports;
 mod shutdown;
 
 pub use super::controller::registration::BrokerIdentity;
+use clocks::Clocks;
 use commands::Commands;
 use contact::Contact;
 use lifecycle::Lifecycle;
@@ -136,6 +138,7 @@ pub struct ControlPlane<F: MetadataFiles> {
     quorum_calls: QuorumCalls,
     readiness: Readiness,
     contact: Contact,
+    clocks: Clocks,
     reports: BTreeMap<NodeId, NodeReport>,
     shutdown: Option<Shutdown>,
     /// The listeners that have refused a connection since the shutdown began.
@@ -181,6 +184,7 @@ impl<F: MetadataFiles> ControlPlane<F> {
             quorum_calls: QuorumCalls::default(),
             readiness: Readiness::default(),
             contact: Contact::default(),
+            clocks: Clocks::default(),
             reports: BTreeMap::new(),
             shutdown: None,
             stopped_peers: BTreeSet::new(),
@@ -339,10 +343,12 @@ impl<F: MetadataFiles> ControlPlane<F> {
 
     fn handle_message(&mut self, message: Message) -> Result<(), String> {
         match message {
-            Message::Quorum(message) => self
-                .quorum
-                .handle_message(message)
-                .map_err(|error| error.to_string())?,
+            Message::Quorum(message) => {
+                self.record_clock(&message);
+                self.quorum
+                    .handle_message(message)
+                    .map_err(|error| error.to_string())?
+            }
             Message::ToController {
                 cluster_id,
                 message,
@@ -449,7 +455,8 @@ impl<F: MetadataFiles> ControlPlane<F> {
     }
 
     fn poll_quorum(&mut self) -> Result<(), String> {
-        for (to, message) in self.quorum.poll().map_err(|error| error.to_string())? {
+        for (to, mut message) in self.quorum.poll().map_err(|error| error.to_string())? {
+            message.clock = self.clocks.reading(self.now);
             self.actions.push(Action::Send {
                 to,
                 message: Message::Quorum(message),

@@ -80,6 +80,7 @@ pub fn raft_messages(image: MetadataImage) -> [Message; 2] {
             from,
             body,
             position: None,
+            clock: None,
         }
     })
 }

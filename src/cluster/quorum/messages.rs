@@ -9,6 +9,7 @@ use super::divergence::Position;
 use super::log::snapshot_of;
 use super::requests::{Call, QuorumResponse};
 use super::state::{COUNTER_MAX, Proposal, RaftId, State};
+use crate::reports::{ClockReading, trailing};
 use ringmain_base::NodeId;
 use ringmain_base::versions::VersionRange;
 use ringmain_config::Endpoint;
@@ -19,6 +20,16 @@ pub struct Message {
     pub(super) body: Body,
     /// Every node sends `Some`. The option's tag is part of the encoding.
     pub(super) position: Option<Position>,
+    /// The last field of its message. Releases up to 0.5.0 do not send it, and ignore it.
+    #[serde(deserialize_with = "trailing")]
+    pub(crate) clock: Option<ClockReading>,
+}
+
+impl Message {
+    /// The sender, if it is a node of this cluster.
+    pub(crate) fn sender_in(&self, cluster_id: &str) -> Option<NodeId> {
+        (self.from.cluster_id.as_deref() == Some(cluster_id)).then_some(self.from.node)
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

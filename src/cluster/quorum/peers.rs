@@ -185,6 +185,7 @@ impl<F: MetadataFiles> Quorum<F> {
                 from,
                 body,
                 position,
+                clock: None,
             },
         ));
     }

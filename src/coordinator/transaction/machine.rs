@@ -149,7 +149,7 @@ impl TransactionCoordinator {
                     self.context(now, &id, &mut out, |context| context.take_over());
                 }
             }
-            Event::Tick => self.tick(now, &mut out),
+            Event::Tick { earliest } => self.tick(now, earliest, &mut out),
         }
         out
     }
@@ -220,7 +220,7 @@ impl TransactionCoordinator {
         });
     }
 
-    fn tick(&mut self, now: TimestampMs, out: &mut Decision) {
+    fn tick(&mut self, now: TimestampMs, earliest: TimestampMs, out: &mut Decision) {
         // Done first, so that the record of an abort comes after these records.
         out.records
             .extend(self.correct_start_times(now, self.age).records);
@@ -230,7 +230,7 @@ impl TransactionCoordinator {
             let stored = &known.stored;
             let end = stored.started_at.0.saturating_add(stored.timeout_ms.into());
             known.is_ongoing()
-                && (end < now.0 || ms_since(known.started_at_age) > stored.timeout_ms.into())
+                && (end < earliest.0 || ms_since(known.started_at_age) > stored.timeout_ms.into())
         };
         for id in self.open_ids(is_late) {
             self.time_out(now, &id, out);
@@ -242,7 +242,7 @@ impl TransactionCoordinator {
         }
         self.expired_at = now;
         let expiration_ms = self.settings.id_expiration_ms;
-        let used_since = now.0.saturating_sub(expiration_ms);
+        let used_since = earliest.0.saturating_sub(expiration_ms);
         let unused = self.ids.iter().filter(|(_, known)| {
             let stored = &known.stored;
             let is_idle = ms_since(known.changed_at_age) >= expiration_ms.into();

@@ -29,7 +29,10 @@ pub enum Event {
     /// All records of the partition were replayed.
     Loaded,
     /// Triggers the periodic check for timed-out transactions and expired ids.
-    Tick,
+    Tick {
+        /// Stored times expire by this time, which is before the event's own if the node's clock may be ahead.
+        earliest: TimestampMs,
+    },
 }
 
 /// A request for one transactional id.

@@ -39,6 +39,7 @@ mod samples;
 pub mod share;
 pub mod state;
 pub mod tier;
+mod time_range;
 pub mod transactions;
 
 pub(crate) use epochs::EpochEnd;
@@ -49,3 +50,4 @@ pub(crate) use producers::ActiveProducer;
 pub use producers::{AppendedBatch, ProducerStates, Verdict};
 pub use replica::{Cost, Partition, Produced, ReadInfo};
 pub(crate) use replica::{PartitionParts, PartitionSetup};
+pub use time_range::TimeRange;

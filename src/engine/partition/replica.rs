@@ -31,6 +31,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::TimeRange;
 use super::derived_state::Replayed;
 use super::epochs::EpochEnd;
 use super::error::PartitionError;
@@ -313,15 +314,13 @@ impl<D: Disk> Partition<D> {
 
     /// Advances the log start past the records that retention has expired, and returns what was deleted. The caller
     /// must continue as after [`Partition::delete_records`].
-    pub(crate) async fn apply_retention(
-        &self,
-        now: TimestampMs,
-    ) -> std::io::Result<Option<Expiry>> {
+    pub(crate) async fn apply_retention(&self, now: TimeRange) -> std::io::Result<Option<Expiry>> {
         // In a tiered partition, only a tier commit moves the log start.
-        let Some(retention) = self.retention().filter(|_| self.tier().is_none()) else {
+        let Some(retention) = self.retention(now).filter(|_| self.tier().is_none()) else {
             return Ok(None);
         };
-        let expired = (self.log.expiry(retention, self.retention_end(), now)).await?;
+        let end = self.retention_end();
+        let expired = self.log.expiry(retention, end, now.latest).await?;
         // A follower takes its log start from its leader. It checks retention only to roll an expired segment.
         if !(self.log_start().next()..=self.retention_end()).contains(&expired.below)
             || !self.is_leader()
@@ -334,14 +333,16 @@ impl<D: Disk> Partition<D> {
         Ok(Some(expired))
     }
 
-    /// Returns `None` if retention does not apply to the topic.
-    pub(super) fn retention(&self) -> Option<Retention> {
+    /// Returns the limits to apply at `now.latest`, or `None` if retention does not apply to the topic.
+    pub(super) fn retention(&self, now: TimeRange) -> Option<Retention> {
         let config = self.config.borrow();
         let is_held = self
             .retention_limit()
             .is_some_and(|it| it <= self.earliest_offset());
         (config.cleanup_policy.delete && !is_held).then_some(Retention {
-            ms: config.retention_ms,
+            ms: config
+                .retention_ms
+                .map(|it| it.saturating_add(now.width_ms())),
             bytes: config.retention_bytes,
         })
     }
@@ -350,7 +351,7 @@ impl<D: Disk> Partition<D> {
     pub async fn compact(
         &self,
         keys_max: usize,
-        now: TimestampMs,
+        now: impl Into<TimeRange>,
     ) -> std::io::Result<Option<Compacted>> {
         self.compact_below(keys_max, self.removable_below(), now)
             .await
@@ -361,8 +362,9 @@ impl<D: Disk> Partition<D> {
         &self,
         keys_max: usize,
         removable_below: Offset,
-        now: TimestampMs,
+        now: impl Into<TimeRange>,
     ) -> std::io::Result<Option<Compacted>> {
+        let now: TimeRange = now.into();
         let rules = {
             let config = self.config.borrow();
             // A broker's default policy can change under a tiered topic.
@@ -376,7 +378,8 @@ impl<D: Disk> Partition<D> {
                 min_dirty_ratio: config.min_cleanable_dirty_ratio,
                 min_lag_ms: saturated(config.min_compaction_lag_ms),
                 max_lag_ms: saturated(config.max_compaction_lag_ms),
-                delete_retention_ms: saturated(config.delete_retention_ms),
+                // The end of this time is stored with the tombstone.
+                delete_retention_ms: now.extend(saturated(config.delete_retention_ms)),
                 keys_max,
             }
         };
@@ -388,7 +391,13 @@ impl<D: Disk> Partition<D> {
         let stable_end = self.state.borrow().last_stable_offset();
         let compacted = self
             .log
-            .compact(&rules, stable_end, removable_below, &kept_ends, now)
+            .compact(
+                &rules,
+                stable_end,
+                removable_below,
+                &kept_ends,
+                now.earliest,
+            )
             .await;
         if !matches!(compacted, Ok(None)) {
             self.replication.changed.mark();

@@ -82,7 +82,7 @@ impl ReplicaManager {
                 self.tick_shared(TimestampMs::now());
                 if since_expiry_ms >= expiry_interval_ms {
                     since_expiry_ms = 0;
-                    self.expire_producers(TimestampMs::now());
+                    self.expire_producers();
                 }
             }
         };
@@ -110,8 +110,8 @@ impl ReplicaManager {
         metrics.set_commit_log(usage);
     }
 
-    pub(crate) fn expire_producers(&self, now: TimestampMs) {
-        let expiration_ms = self.config().producer_id_expiration_ms;
+    pub(crate) fn expire_producers(&self) {
+        let (now, expiration_ms) = (self.time_range(), self.config().producer_id_expiration_ms);
         let expired: usize = self
             .online()
             .iter()

@@ -6,6 +6,7 @@
 //! | [`startup`] | from the folders on disk to open logs |
 //! | [`store`] | the logs on one disk, which may stall, fail or fill up |
 //! | `budgets` | the core's memory and descriptors, which packing lends |
+//! | [`clock`] | the cluster's time, by which data expires |
 //! | `metadata` | following the metadata image |
 //! | `maintenance` | background work |
 //! | [`routes`], [`core_moves`], `dir_moves` | moves between cores and between disks |
@@ -17,6 +18,7 @@
 //! **Invariant:** this code reaches other cores only through `Core`.
 
 pub(crate) mod budgets;
+pub mod clock;
 pub mod coordinators;
 pub mod core;
 pub mod core_moves;
@@ -41,6 +43,7 @@ use crate::partition::{Partition, PartitionError};
 use crate::replica_manager::hooks::Hooks;
 use crate::replica_manager::routes::Routes;
 use budgets::CoreBudgets;
+use clock::ClusterClock;
 use maintenance::producers::ProducerAdmission;
 pub(crate) use maintenance::replication::Rounds;
 use maintenance::tiered::TieredKeys;
@@ -94,6 +97,8 @@ pub struct ManagerParts {
     pub hooks: Rc<dyn Hooks>,
     /// Of this process.
     pub incarnation: Incarnation,
+    /// `None` on a single node.
+    pub clock: Option<Arc<ClusterClock>>,
 }
 
 struct Inner {
@@ -102,6 +107,7 @@ struct Inner {
     routes: Rc<Routes>,
     hooks: Rc<dyn Hooks>,
     metrics: Arc<ShardMetrics>,
+    clock: Option<Arc<ClusterClock>>,
     stores: Stores,
     /// Kept to create the log store on a replacement disk.
     store_setup: StoreSetup,
@@ -133,6 +139,7 @@ impl ReplicaManager {
             metrics,
             hooks,
             incarnation,
+            clock,
         } = parts;
         let core_config = setup.config.of_core(metrics.core());
         let this = Self(Rc::new(Inner {
@@ -152,6 +159,7 @@ impl ReplicaManager {
             routes,
             hooks,
             metrics,
+            clock,
         }));
         (this.admission()).update(0, core_config.producer_state_bytes, TimestampMs::now());
         this

@@ -274,6 +274,7 @@ impl ShardParams {
             metrics: Arc::clone(&self.metrics),
             hooks,
             incarnation: self.link.incarnation,
+            clock: (self.link.peer_listener).map(|_| Arc::clone(&self.link.quorum_contact.clock)),
         };
         let link = &self.link;
         let partitions =

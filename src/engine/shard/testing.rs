@@ -94,6 +94,7 @@ async fn start(config: Arc<BrokerConfig>) -> Leader {
         metrics: Arc::clone(&metrics),
         hooks: default_hooks(),
         incarnation: INCARNATION,
+        clock: None,
     };
     let timeout = config.cluster.session_timeout;
     let setup = StoreSetup {

@@ -9,6 +9,7 @@ use futures_lite::future::zip;
 
 use super::core::Shard;
 use super::messages::PartitionKey;
+use crate::partition::TimeRange;
 use crate::partition::replication::ReplicaId;
 use crate::partition::tier::{TierHost, Tiering, TieringSettings};
 use crate::replica_manager::ReplicaManager;
@@ -112,6 +113,10 @@ impl CacheHost for ShardHost {
 impl TierHost for ShardHost {
     fn own_id(&self) -> Option<ReplicaId> {
         self.partitions.own_id()
+    }
+
+    fn time_range(&self) -> TimeRange {
+        self.partitions.time_range()
     }
 
     fn next_serial(&self) -> u64 {

@@ -319,7 +319,9 @@ fn a_producer_goes_on_after_an_error_in_the_next_epoch() {
     assert_eq!(scene.send(init(Some(session(8, 2)), 2)), fenced);
     // An id that has expired meanwhile.
     scene.now.0 += EXPIRATION_MS;
-    scene.handle(Event::Tick);
+    scene.handle(Event::Tick {
+        earliest: scene.now,
+    });
     assert_eq!(scene.state(), "none");
     assert_eq!(
         scene.send(init(Some(before), 4)),
@@ -441,7 +443,9 @@ fn a_producer_whose_epochs_ran_out_gets_another_id() {
     scene.log.push(exhausted);
     scene.restart();
     scene.now.0 += 10_001;
-    scene.handle(Event::Tick);
+    scene.handle(Event::Tick {
+        earliest: scene.now,
+    });
     assert_eq!(scene.mark_all(), [(session(1, i16::MAX), Abort)]);
     assert_eq!(scene.send(end(old, Abort, Some(9))), ended(session(9, 0)));
     assert_eq!(scene.send(end(old, Abort, Some(10))), ended(session(9, 0)));
@@ -517,12 +521,18 @@ fn a_transaction_that_takes_too_long_is_aborted() {
     let mut scene = Scene::new();
     let producer = scene.begun();
     scene.now.0 += 10_000;
-    scene.handle(Event::Tick);
+    scene.handle(Event::Tick {
+        earliest: scene.now,
+    });
     assert_eq!(scene.state(), "Ongoing");
     scene.now.0 += 1;
-    scene.handle(Event::Tick);
+    scene.handle(Event::Tick {
+        earliest: scene.now,
+    });
     assert_eq!(scene.state(), "PrepareAbort");
-    scene.handle(Event::Tick);
+    scene.handle(Event::Tick {
+        earliest: scene.now,
+    });
     assert_eq!(scene.mark_all(), [(session(1, 1), Abort)]);
     assert_eq!(
         scene.send(end_1(producer, Commit)),
@@ -542,14 +552,20 @@ fn unused_transactional_ids_expire() {
     scene.now.0 += 1;
     scene.send(end_1(producer, Commit));
     scene.now.0 += EXPIRATION_MS;
-    scene.handle(Event::Tick);
+    scene.handle(Event::Tick {
+        earliest: scene.now,
+    });
     assert_eq!(scene.state(), "PrepareCommit");
     scene.mark_all();
     scene.now.0 += EXPIRATION_MS - 1;
-    scene.handle(Event::Tick);
+    scene.handle(Event::Tick {
+        earliest: scene.now,
+    });
     assert_eq!(scene.state(), "CompleteCommit");
     scene.now.0 += 1;
-    scene.handle(Event::Tick);
+    scene.handle(Event::Tick {
+        earliest: scene.now,
+    });
     assert_eq!(scene.state(), "none");
     assert_eq!(scene.budget.used_bytes(), 0);
     let unknown = Reply::AddPartitions(Err(Error::InvalidMapping));

@@ -1,15 +1,16 @@
 //! A replica's side of [producer expiry](crate::partition::producers::expiry).
 
 use super::Partition;
-use crate::partition::ProducerStates;
+use crate::partition::{ProducerStates, TimeRange};
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
 use ringmain_io::disk::Disk;
 use ringmain_storage::high_watermarks::SavedOffset;
 
 impl<D: Disk> Partition<D> {
     /// Removes the producers that have been idle for `expiration_ms`, and returns how many.
-    pub fn expire_producers(&self, now: TimestampMs, expiration_ms: i64) -> usize {
-        self.forget_producers(|it| it.expire(now, expiration_ms))
+    pub fn expire_producers(&self, now: impl Into<TimeRange>, expiration_ms: i64) -> usize {
+        let now: TimeRange = now.into();
+        self.forget_producers(|it| it.expire(now.latest, now.extend(expiration_ms)))
     }
 
     /// Evicts up to `count_max` replayed or copied producers whose timestamps are `idle_ms` old; returns how many.

@@ -30,8 +30,8 @@ use std::time::Duration;
 
 use ringmain_base::log::warn;
 
-use super::Partition;
 use super::replication::ReplicaId;
+use super::{Partition, TimeRange};
 use ringmain_base::time::monotonic_now;
 use ringmain_base::{Offset, TimestampMs};
 use ringmain_cluster::controller::tiers::TierCommit;
@@ -61,6 +61,8 @@ pub trait TierHost: CacheHost {
     /// be accepted at any time.
     async fn commit(&self, commit: TierCommit) -> Result<(), String>;
     fn access(&self) -> Access;
+    /// The time for retention.
+    fn time_range(&self) -> TimeRange;
     /// Resolves once the access is more than [`Access::Read`].
     async fn writable(&self);
     /// Whether the node may add keys to a partition. If not, a later call may succeed.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::topics::TopicHistory;
 use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
+use crate::partition::TimeRange;
 use crate::replica_manager::ReplicaManager;
 use ringmain_base::log::warn;
 use ringmain_base::{ProducerSession, TimestampMs};
@@ -205,8 +206,12 @@ impl Kind for Groups {
         Event::Timeout(timer)
     }
 
-    fn tick(&self) -> (Duration, Event) {
-        (self.expiry_interval, Event::ExpireOffsets)
+    fn tick_interval(&self) -> Duration {
+        self.expiry_interval
+    }
+
+    fn tick(machine: &mut Self::Machine, now: TimeRange, age: Duration) -> Decided<Self> {
+        <Self as Kind>::decide(machine, now.earliest, age, Event::ExpireOffsets)
     }
 
     fn catch_up(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>) {

@@ -40,7 +40,7 @@ use ringmain_base::log::{debug, warn};
 
 use super::{Replica, ReplicaManager};
 use crate::partition::replica::commit::CommitTarget;
-use crate::partition::{PartitionError, flaw};
+use crate::partition::{PartitionError, TimeRange, flaw};
 use ringmain_base::time::monotonic_now;
 use ringmain_base::timers::Timers;
 use ringmain_base::{LeaderEpoch, PartitionIndex, ProducerSession, TimestampMs};
@@ -108,8 +108,9 @@ pub trait Kind: Sized + 'static {
     fn loaded(host: &Coordinators<Self>, hosted: &Rc<Hosted<Self>>);
     /// Returns the event for an expired timer.
     fn timeout(timer: Self::Timer) -> Self::Event;
-    /// Returns the interval and event of the periodic tick, which only a non-empty machine gets.
-    fn tick(&self) -> (Duration, Self::Event);
+    fn tick_interval(&self) -> Duration;
+    /// Decides what has expired. Only a non-empty machine gets this periodic call.
+    fn tick(machine: &mut Self::Machine, now: TimeRange, age: Duration) -> Decided<Self>;
     /// Called on each tick, to retry deferred work.
     fn catch_up(_: &Coordinators<Self>, _: &Rc<Hosted<Self>>) {}
     /// Whether the output reveals nothing that a crash could undo, and so need not wait for the commit.
@@ -457,7 +458,7 @@ impl<K: Kind> Coordinators<K> {
         hosted: &Rc<Hosted<K>>,
         decide: impl FnOnce(&mut K::Machine, TimestampMs, Duration) -> Decided<K>,
     ) {
-        let now = TimestampMs::now();
+        let now = self.0.replicas.time_range().latest;
         let mut machine = hosted.machine.borrow_mut();
         let age = Instant::now() - hosted.opened_at;
         let decided = decide(&mut machine, now, age);
@@ -482,8 +483,7 @@ impl<K: Kind> Coordinators<K> {
             self.set_timer((hosted.key, Some(timer)), after);
         }
         if knows_any && !hosted.is_tick_set.replace(true) {
-            let (interval, _) = self.0.kind.tick();
-            self.set_timer((hosted.key, None), Some(interval));
+            self.set_timer((hosted.key, None), Some(self.0.kind.tick_interval()));
         }
         if must_write {
             self.start_writing(hosted);
@@ -644,15 +644,15 @@ impl<K: Kind> Coordinators<K> {
             self.set_timer((partition, timer), Some(RELOAD_PAUSE));
             return;
         }
-        let event = match timer {
-            Some(timer) => K::timeout(timer),
+        match timer {
+            Some(timer) => self.handle(&hosted, K::timeout(timer)),
             None => {
                 hosted.is_tick_set.set(false);
                 K::catch_up(self, &hosted);
-                self.0.kind.tick().1
+                let now = self.0.replicas.time_range();
+                self.decide(&hosted, |machine, _, age| K::tick(machine, now, age));
             }
-        };
-        self.handle(&hosted, event);
+        }
     }
 }
 

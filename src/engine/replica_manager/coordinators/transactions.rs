@@ -9,6 +9,7 @@ use std::time::Duration;
 use slab::Slab;
 
 use super::{Condition, Coordinators, Decided, Hosted, Kind, events};
+use crate::partition::TimeRange;
 use crate::replica_manager::ReplicaManager;
 use ringmain_base::{ProducerSession, TimestampMs, TopicPartition};
 use ringmain_cluster::MetadataImage;
@@ -129,8 +130,13 @@ impl Kind for Transactions {
         Event::Timeout(id)
     }
 
-    fn tick(&self) -> (Duration, Event) {
-        (self.abort_interval, Event::Tick)
+    fn tick_interval(&self) -> Duration {
+        self.abort_interval
+    }
+
+    fn tick(machine: &mut Self::Machine, now: TimeRange, age: Duration) -> Decided<Self> {
+        let earliest = now.earliest;
+        decided(machine.decide(now.latest, age, Event::Tick { earliest }))
     }
 
     /// Every output waits: a reply may reveal other requests' uncommitted changes, and markers need a durable outcome.

@@ -10,7 +10,6 @@ use tokio::sync::Semaphore;
 
 use crate::replica_manager::ReplicaManager;
 use crate::replica_manager::hooks::ReplicaEvent;
-use ringmain_base::TimestampMs;
 use ringmain_base::sync::lock;
 use ringmain_base::time::monotonic_now;
 use ringmain_base::token_bucket::TokenBucket;
@@ -90,7 +89,9 @@ async fn compact_all(partitions: ReplicaManager, table: Table, has_ended: Rc<Cel
             0
         };
         let _memory = across_threads(table.share.buffer.acquire_many(parts)).await;
-        let compacted = partition.compact(table.keys_max, TimestampMs::now()).await;
+        let compacted = partition
+            .compact(table.keys_max, partitions.time_range())
+            .await;
         if let Ok(Some(_)) = compacted {
             partitions.observe(key, ReplicaEvent::Compacted);
         }

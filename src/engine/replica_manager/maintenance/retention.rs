@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ringmain_base::log::{info, warn};
 
+use crate::partition::TimeRange;
 use crate::replica_manager::hooks::ReplicaEvent;
 use crate::replica_manager::{ReplicaManager, Store, events};
 use ringmain_base::time::monotonic_now;
@@ -97,7 +98,9 @@ async fn run_store_retention(partitions: ReplicaManager, store: Rc<Store>) {
         }
         // A tiered replica deletes up to its gap, and then reads that from the object store.
         if (store.storage.has_new_gap.take() || is_due)
-            && let Err(error) = partitions.apply_retention(&store, TimestampMs::now()).await
+            && let Err(error) = partitions
+                .apply_retention(&store, partitions.time_range())
+                .await
         {
             warn!(%error, "cannot write the checkpoint; old segments stay for now");
         }
@@ -112,14 +115,14 @@ async fn run_store_retention(partitions: ReplicaManager, store: Rc<Store>) {
 impl ReplicaManager {
     /// # Errors
     /// The checkpoint could not be written, so no file may be deleted.
-    async fn apply_retention(&self, store: &Store, now: TimestampMs) -> io::Result<()> {
+    async fn apply_retention(&self, store: &Store, now: TimeRange) -> io::Result<()> {
         let known = store.pending_deletions.segments();
         let (mut due, access) = (Vec::new(), self.0.tiered.access());
         for (key, partition) in store.logs.online() {
             let is_urgent = store.storage.is_short_of_space();
             self.observe(key, ReplicaEvent::Changing);
             let local = partition
-                .apply_local_retention(access, is_urgent, now)
+                .apply_local_retention(access, is_urgent, TimestampMs::now())
                 .await;
             match local.and(partition.apply_retention(now).await) {
                 Ok(None) => {}

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::partition::{Partition, PartitionError, cut_off};
+use crate::replica_manager::clock::ClusterClock;
 use crate::shard::messages::{PartitionKey, ShardDisk};
 use crate::shard::replication::Peers;
 use ringmain_base::NodeId;
@@ -29,6 +30,7 @@ pub(crate) type NodeContacts = Arc<Mutex<cut_off::Contacts>>;
 pub struct SharedQuorumContact {
     at_ms: AtomicU64,
     is_down: AtomicBool,
+    pub clock: Arc<ClusterClock>,
 }
 
 impl SharedQuorumContact {

@@ -19,7 +19,6 @@ use crate::partition::replication::{FetchOutcome, Need, Position, ReplicaId};
 use crate::shard::calls::{Lane, PartitionCall, Replies};
 use crate::shard::messages::{PartitionKey, ShardDisk};
 use crate::shard::replication::Peers;
-use ringmain_base::TimestampMs;
 use ringmain_base::limits::FETCH_RESPONSE_BYTES_MAX;
 use ringmain_base::time::monotonic_now;
 use ringmain_io::disk::{Disk, Extent};
@@ -272,7 +271,7 @@ impl PartitionCall for Serve {
                             // Expire first, or the follower would keep overdue producers for another full expiration
                             // period.
                             let expiration_ms = peers.replicas.config().producer_id_expiration_ms;
-                            partition.expire_producers(TimestampMs::now(), expiration_ms);
+                            partition.expire_producers(peers.replicas.time_range(), expiration_ms);
                         }
                         let message = FollowerMessage {
                             from: self.from,

@@ -9,7 +9,7 @@ impl Scene {
     fn wait(&mut self, ms: i64) {
         self.now.0 += ms;
         self.machine.age += Duration::from_millis(ms as u64);
-        self.handle(Event::Tick);
+        self.handle(Event::Tick { earliest: self.now });
     }
 
     /// Returns the timers that the next coordinator sets.
@@ -96,7 +96,29 @@ fn a_clock_that_was_ahead_does_not_keep_an_unused_id() {
 fn the_age_of_an_event_applies_to_the_records_replayed_after_it() {
     let mut scene = Scene::new();
     let age = Duration::from_secs(7);
-    scene.machine.decide(scene.now, age, Event::Tick);
+    scene.machine.decide(
+        scene.now,
+        age,
+        Event::Tick {
+            earliest: scene.now,
+        },
+    );
     scene.begun();
     assert_eq!(scene.machine.ids[ID].changed_at_age, age);
+}
+
+#[test]
+fn a_step_forward_ends_neither_a_transaction_nor_an_id() {
+    for state in ["Empty", "Ongoing"] {
+        let mut scene = Scene::new();
+        if state == "Empty" {
+            scene.send(init(None, 1));
+        } else {
+            scene.begun();
+        }
+        let earliest = scene.now;
+        scene.now.0 += 365 * DAY_MS;
+        scene.handle(Event::Tick { earliest });
+        assert_eq!(scene.state(), state);
+    }
 }

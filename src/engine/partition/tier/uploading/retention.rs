@@ -31,7 +31,8 @@ impl<D: Disk, H: TierHost> Step<'_, D, H> {
         if let Some(start) = source_start.filter(|it| *it > tier.start && replica.is_mirror()) {
             return self.commit_start(start).await;
         }
-        let Some(retention) = replica.retention() else {
+        let range = self.host.time_range();
+        let (Some(retention), now) = (replica.retention(range), range.latest) else {
             return Ok(());
         };
         let span = |end, bytes, aged_from| Span {
