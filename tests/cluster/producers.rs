@@ -1,4 +1,4 @@
-//! Expired producers stay expired when a log is copied or replayed.
+//! A log that is copied or replayed knows the producers that its leader knew, and no others.
 
 use std::fs;
 
@@ -138,4 +138,66 @@ fn a_restart_keeps_all_producers_that_fit_the_budget_whatever_their_timestamps()
     cluster.wait_healthy();
     assert_eq!(cluster.append("t", &batch(10_000, 1_000)), 0);
     assert_eq!(known_producers(&cluster).len(), 200);
+}
+
+/// Three records.
+fn nth_batch(producer: i64, nth: i32) -> Batch {
+    Batch::of(&["a", "b", "c"]).producer(producer, 0, 3 * nth)
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_follower_that_copied_the_log_recognizes_retries_of_deleted_batches() {
+    // Producer 7 writes offsets 0 to 8, and producer 8 writes 9 to 14. The deletion ends at or within a batch.
+    for (before, is_wiped) in [(15, true), (12, false), (13, true)] {
+        let mut cluster = Cluster::start(&[("min.insync.replicas", "1")]);
+        cluster.create("t", &[2, 3], &[]);
+        cluster[3].stop();
+        if is_wiped {
+            cluster[3].wipe();
+        }
+        cluster.wait_state("t", 2, &[2]);
+        let batches = [(7, 0), (7, 1), (7, 2), (8, 0), (8, 1)].map(|it| nth_batch(it.0, it.1));
+        let append_all = |cluster: &Cluster| batches.each_ref().map(|it| cluster.append("t", it));
+        assert_eq!(append_all(&cluster), [0, 3, 6, 9, 12]);
+        cluster.run(&format!("topic delete-records t --before {before} --yes"));
+
+        cluster.revive();
+        cluster.wait_healthy();
+        cluster[3].kill();
+        cluster.revive();
+        cluster.wait_healthy();
+        cluster[2].stop();
+        cluster.wait_state("t", 3, &[3]);
+        assert_eq!(append_all(&cluster), [0, 3, 6, 9, 12], "before {before}");
+        assert_eq!(cluster.append("t", &nth_batch(7, 3)), 15);
+    }
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_follower_that_copied_the_log_recognizes_retries_of_compacted_batches() {
+    let mut cluster = Cluster::start(&[("min.insync.replicas", "1")]);
+    let compacted = [
+        ("cleanup.policy", "compact"),
+        ("segment.ms", "100"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    cluster.create("t", &[2, 3], &compacted);
+    let keyed = || Batch::keyed("k", Some(vec![1]));
+    let batches = [0, 1, 2, 3, 4].map(|sequence| keyed().producer(7, 0, sequence));
+    let append_all = |cluster: &Cluster| batches.each_ref().map(|it| cluster.append("t", it));
+    assert_eq!(append_all(&cluster), [0, 1, 2, 3, 4]);
+    cluster.append("t", &keyed());
+    wait_equal("the records after compaction", 1, || {
+        cluster.read("t").len()
+    });
+
+    cluster[3].kill();
+    cluster[3].wipe();
+    cluster.revive();
+    cluster.wait_healthy();
+    cluster[2].stop();
+    cluster.wait_state("t", 3, &[3]);
+    assert_eq!(append_all(&cluster), [0, 1, 2, 3, 4]);
 }

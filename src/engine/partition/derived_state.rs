@@ -99,6 +99,14 @@ impl Replayed {
         change
     }
 
+    /// Returns the snapshot that the producers would have after a stored batch.
+    pub(crate) fn snapshot_after(&self, batch: &BatchView<'_>, now: TimestampMs) -> Vec<u8> {
+        let mut after = Self::new(LeaderEpochs::new(), now).of_mirror(self.was_mirror);
+        after.producers = self.producers.remembered_below(batch.last_offset());
+        after.apply(batch, now);
+        after.producers.encode_snapshot()
+    }
+
     /// Ends all open transactions, whose records are already deleted. None is listed as aborted, since a consumer would
     /// wait for its marker.
     fn end_all(&mut self, batch: &BatchView<'_>, now: TimestampMs) -> TransactionChange {

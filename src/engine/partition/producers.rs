@@ -289,8 +289,11 @@ impl ProducerStates {
         self.producers.values().map(Producer::last_offset)
     }
 
-    /// The last offsets of each producer's last batch and of its last committed batch, which becomes the last again if
-    /// later batches are truncated.
+    /// The last offsets of the batches whose headers compaction must keep, so that a copy of the log knows them:
+    ///
+    /// - each producer's last batch, and its last committed batch, which becomes the last again after a truncation;
+    /// - all remembered batches of a producer without transactions, which may retry any of them. A transaction is
+    ///   compacted only after its end, when its batches are no longer retried.
     pub(crate) fn retained_offsets(&self, high_watermark: Offset) -> HashSet<Offset> {
         let last_committed = |producer: &Producer| {
             producer
@@ -299,10 +302,16 @@ impl ProducerStates {
                 .map(|batch| batch.last_offset)
                 .rfind(|last| *last < high_watermark)
         };
+        let plain = self
+            .producers
+            .values()
+            .filter(|it| it.coordinator_epoch < 0);
+        let retriable = plain.flat_map(|it| &it.batches).map(|it| it.last_offset);
         self.producers
             .values()
             .filter_map(last_committed)
             .chain(self.last_offsets())
+            .chain(retriable)
             .collect()
     }
 

@@ -91,7 +91,8 @@ pub enum FetchOutcome {
     /// The leader's last epoch that is not above the follower's, and where it ends (KIP-101).
     Diverged(LogEnd),
     /// The leader no longer has the records that the follower needs next. The follower must reset to an empty log at
-    /// `start`.
+    /// `start`. A producer snapshot at `start` may accompany the response in place of batches. Releases up to 0.5.0 send
+    /// none, and ignore it.
     Reset {
         start: LogEnd,
         dropped_below: Offset,

@@ -48,7 +48,7 @@ pub enum Cut {
         epochs: String,
         /// A verified batch that begins below `start` and contains it.
         first_batch: Option<Bytes>,
-        /// The derived state at `start`.
+        /// The derived state at `start`, or after `first_batch`.
         snapshot: Option<Vec<u8>>,
     },
 }

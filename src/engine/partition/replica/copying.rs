@@ -126,9 +126,10 @@ impl<D: Disk> Partition<D> {
             && first.records_count() > 0
             && self.is_empty()
         {
-            let len = self.check_copied(&batches, source, leader_epoch)?.len();
-            let start = self.log_start();
-            Box::pin(self.reset_with(self.end_at(start), Some(batches.split_to(len)), None, now))
+            let first = self.check_copied(&batches, source, leader_epoch)?;
+            let producers = self.replayed.borrow().snapshot_after(&first, now);
+            let (start, len) = (self.end_at(self.log_start()), first.len());
+            Box::pin(self.reset_with(start, Some(batches.split_to(len)), Some(producers), now))
                 .await
                 .map_err(write_error)?;
         }

@@ -8,6 +8,7 @@ use super::copying::CopySource;
 use super::divergence::Divergence;
 use super::role_state::Role;
 use crate::partition::StorageError;
+use crate::partition::producers::read_snapshot;
 use crate::partition::replication::{FetchOutcome, FetchResponse, Need, Position, Watermarks};
 use crate::partition::tier::replica::Restart;
 use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
@@ -238,7 +239,7 @@ impl<D: Disk> Partition<D> {
                 start,
                 dropped_below,
             } => {
-                self.start_over(start, now).await?;
+                self.start_over(start, &batches, now).await?;
                 self.with_following(|following| following.copy_began_at = Some(dropped_below));
                 Ok(())
             }
@@ -399,6 +400,7 @@ impl<D: Disk> Partition<D> {
                         epoch: LeaderEpoch::UNKNOWN,
                         offset: Offset::ZERO,
                     },
+                    &[],
                     now,
                 )
                 .await;
@@ -412,14 +414,24 @@ impl<D: Disk> Partition<D> {
         self.truncate_to(cut, now).await.map_err(failed)
     }
 
-    async fn start_over(&self, start: LogEnd, now: TimestampMs) -> Result<(), FetchError> {
+    /// `producers` is the leader's snapshot at `start`, or empty.
+    async fn start_over(
+        &self,
+        start: LogEnd,
+        producers: &[u8],
+        now: TimestampMs,
+    ) -> Result<(), FetchError> {
         if start.offset < Offset::ZERO || start.epoch > self.leader_epoch() {
             return Err(failed("the leader sent an impossible log start"));
+        }
+        let producers = (!producers.is_empty()).then(|| producers.to_vec());
+        if let Some(snapshot) = &producers {
+            read_snapshot(snapshot).map_err(failed)?;
         }
         info!(dir = %self.log.dir().display(), log_end = %self.log_end(), start = %start.offset, "the log cannot be continued from the leader's; copying that from its start");
         self.state.borrow_mut().leader_committed(Offset::ZERO);
         self.with_following(|following| following.next_log_start = None);
-        self.reset_to(start.offset, start.epoch, now)
+        self.reset_with(start, None, producers, now)
             .await
             .map_err(failed)?;
         self.log_start_saved(start.offset);

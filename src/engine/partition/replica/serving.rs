@@ -10,6 +10,7 @@ use crate::partition::replication::{
 };
 use ringmain_base::{LeaderEpoch, NodeId, Offset};
 use ringmain_cluster::MetadataImage;
+use ringmain_cluster::links::PROMOTED_EPOCH;
 use ringmain_cluster::reports::LogEnd;
 use ringmain_io::disk::{Disk, Extent};
 
@@ -67,7 +68,14 @@ impl<D: Disk> Partition<D> {
         watcher: &Waker,
     ) -> Option<Served<D>> {
         let position = message.position;
-        let without_batches = |outcome| Some((position.respond(outcome), Vec::new()));
+        let without_batches = |outcome: FetchOutcome| {
+            let producers = match &outcome {
+                FetchOutcome::Reset { start, .. } => self.producers_at(*start),
+                _ => None,
+            };
+            let producers = producers.map(|it| Extent::Memory(it.into()));
+            Some((position.respond(outcome), Vec::from_iter(producers)))
+        };
         if position.need == Need::Summary && self.is_current_follower(message) {
             let summary = self.summarize(position.end).await;
             return without_batches(match self.is_current_follower(message) {
@@ -116,6 +124,18 @@ impl<D: Disk> Partition<D> {
             }
             Err(error) => without_batches(FetchOutcome::Failed(error.to_string())),
         }
+    }
+
+    /// Returns the producer snapshot for a follower whose log begins at `start`, or `None` if it would be empty. Without
+    /// it, the follower would not recognize the retry of a deleted batch once it leads.
+    fn producers_at(&self, start: LogEnd) -> Option<Vec<u8>> {
+        let replayed = self.replayed.borrow();
+        // The sequence numbers of another cluster's producers must not be remembered.
+        if replayed.was_mirror && start.epoch < PROMOTED_EPOCH {
+            return None;
+        }
+        let producers = replayed.producers.remembered_below(start.offset);
+        (!producers.is_empty()).then(|| producers.encode_snapshot())
     }
 
     /// Returns how many offsets each follower's flushed offset is behind the LEO; empty unless this replica leads. For

@@ -64,7 +64,7 @@ impl<D: Disk> Partition<D> {
             .await
     }
 
-    /// Empties the log, which then begins at `start`, durably. Must not be cancelled.
+    /// Like [`Self::reset_with`], without producers.
     pub(crate) async fn reset_to(
         &self,
         start: Offset,
@@ -78,7 +78,8 @@ impl<D: Disk> Partition<D> {
         self.reset_with(start, None, None, now).await
     }
 
-    /// `snapshot` holds the producer state at `start`.
+    /// Empties the log, which then begins at `start`, durably. `snapshot` holds the producer state at `start`, or after
+    /// `first_batch`. Must not be cancelled.
     pub(in crate::partition) async fn reset_with(
         &self,
         start: LogEnd,

@@ -96,13 +96,13 @@ impl<D: Disk, S: DerivedState> Log<D, S> {
                 snapshot,
             } => {
                 let mut plan = empty_at(start);
-                if let Some(snapshot) = snapshot {
-                    plan.snapshots_from = start;
-                    self.stage_file(&file_name(start, FileKind::Snapshot), &snapshot)
-                        .await?;
-                }
                 if let Some(batch) = first_batch {
                     self.stage_first_batch(&mut plan, &batch).await?;
+                }
+                if let Some(snapshot) = snapshot {
+                    plan.snapshots_from = plan.end;
+                    self.stage_file(&file_name(plan.end, FileKind::Snapshot), &snapshot)
+                        .await?;
                 }
                 self.stage_file(LEADER_EPOCH_CHECKPOINT, epochs.as_bytes())
                     .await?;
