@@ -95,6 +95,8 @@ pub struct ShardMetrics {
     pub(super) commit_log: CommitLogMetrics,
     /// The reason by `topic-partition`. Locked when a partition opens, fails or is removed, never on the data path.
     offline_partitions: Mutex<BTreeMap<String, String>>,
+    /// Each as `topic-0`, with the bytes that it lacks. Locked for each heartbeat, never on the data path.
+    waiting_rebuilds: Mutex<Vec<(String, u64)>>,
     /// Locked only when a stall occurs.
     last_stall: Mutex<Option<String>>,
 }
@@ -370,6 +372,15 @@ impl ShardMetrics {
         self.heartbeats.add(1);
         self.heartbeat_late_ns.add(late);
         self.heartbeat_late_ns_max.raise(late);
+    }
+
+    pub fn set_waiting_rebuilds(&self, rebuilds: Vec<(String, u64)>) {
+        *lock(&self.waiting_rebuilds) = rebuilds;
+    }
+
+    /// The damaged replicas whose rebuild waits for disk space, each with the bytes that it lacks.
+    pub fn waiting_rebuilds(&self) -> Vec<(String, u64)> {
+        lock(&self.waiting_rebuilds).clone()
     }
 
     /// Marks a partition (`topic-0`) as offline. `reason` includes the remedy.

@@ -11,7 +11,7 @@ use crate::clients;
 use crate::harness::disk::{FIRST_RECORD, flip};
 use crate::harness::node::Node;
 use crate::harness::requests::NO_LEADER;
-use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
+use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_for, wait_until};
 use crate::power::filesystem::is_unavailable;
 use crate::support::calls;
 use crate::support::skip::current_test;
@@ -259,6 +259,80 @@ fn damaged_metadata_is_copied_again_and_the_partitions_stay() {
     cluster[2].kill();
     cluster.controller();
     cluster.create("needs-its-vote", &[1, 3], &[]);
+}
+
+/// Node 1 has 30 MiB of `t` and a healthy topic `other`. It starts with `t` damaged, and with 15 MiB of spare space.
+fn start_without_room_for_a_rebuild(replicas: &[i32]) -> Cluster {
+    const DISK_BYTES: u64 = 256 << 20;
+    let mut cluster = Cluster::configure(3, None, &[("min.insync.replicas", "1")]);
+    cluster[1].mount_disk(DISK_BYTES);
+    cluster.revive();
+    cluster.wait_healthy();
+    cluster.create("other", &[1], &[]);
+    cluster.create("t", replicas, &[SMALL_SEGMENTS]);
+    for _ in 0..60 {
+        cluster.write("t", &"a".repeat(512 << 10));
+    }
+    cluster[1].stop();
+    let node = &cluster[1];
+    flip(&node.data_dir.join("t-0/partition.metadata"), 0);
+    let (used_bytes, usable_bytes) = node.disk_use();
+    // The reserve is at most an eighth of the file system.
+    let total_bytes = rustix::fs::statvfs(&node.data_dir).map(|it| it.f_blocks * it.f_frsize);
+    let reserve_bytes = total_bytes.unwrap() / 8;
+    node.take_space(usable_bytes - used_bytes - 2 * reserve_bytes - (15 << 20));
+    cluster.revive();
+    cluster
+}
+
+fn status_text(cluster: &Cluster) -> String {
+    let mut command = cluster.command("cluster status --admin");
+    command.arg(cluster[2].setting("ringmain.admin.listener"));
+    String::from_utf8(command.output().unwrap().stdout).unwrap()
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn a_rebuild_without_room_waits_and_keeps_the_damaged_copy() {
+    if is_unavailable(&current_test(), false) {
+        return;
+    }
+    const WAITS: &str = "more disk space to rebuild t-0";
+    let mut cluster = start_without_room_for_a_rebuild(&[2, 1]);
+    for is_restarted in [false, true] {
+        if is_restarted {
+            cluster[1].stop();
+            cluster.revive();
+        }
+        wait_for("the status", || {
+            let text = status_text(&cluster);
+            text.contains(WAITS).then_some(()).ok_or(text)
+        });
+        cluster.write("other", "a");
+        assert_eq!(cluster[1].folders_aside().len(), 1);
+        assert!(cluster[1].segments("t-0").len() <= 1);
+        cluster.wait_state("t", 2, &[2]);
+    }
+    assert!(!cluster[1].log().contains("appends are refused"));
+
+    cluster[1].free_disk();
+    wait_repaired(&cluster[1], 1);
+    wait_until("the status", || !status_text(&cluster).contains(WAITS));
+    assert_consumed(&cluster, "other", &["a", "a"]);
+    cluster.stop_and_compare(&[]);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn a_rebuild_takes_the_room_of_the_damaged_copy_if_two_replicas_are_in_sync() {
+    if is_unavailable(&current_test(), false) {
+        return;
+    }
+    let mut cluster = start_without_room_for_a_rebuild(&[2, 3, 1]);
+    cluster[1].wait_log(&["deleting a damaged copy to make room"]);
+    cluster.wait_state("t", 2, &[1, 2, 3]);
+    assert!(!cluster[1].log().contains("the disk fills up"));
+    cluster.stop_and_compare(&[]);
 }
 
 #[test]

@@ -3,12 +3,14 @@
 //! 1. The node reports a replica as offline or damaged.
 //! 2. Once an intact replica leads, the controller takes it out of the ISR and ELR, in a new leader epoch.
 //! 3. The node sees that in its image, moves the folder aside, opens an empty one, and stops reporting the replica.
-//! 4. The replica copies the leader's log and joins the ISR. The node deletes the damaged copy.
+//! 4. The replica copies the leader's log while its disk has [room], and joins the ISR. The node deletes the damaged
+//!    copy.
 //!
 //! A replica from a divergent history of the cluster is rebuilt the same way, but its folder is left for the operator.
 //! A replica that only lacks segments first tries to [copy just those](filling), which needs no intact replica.
 
 mod filling;
+mod room;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,10 +30,11 @@ use ringmain_io::disk::Disk;
 use ringmain_observability::rate_limit::RateLimit;
 use ringmain_storage::changed::Reader;
 use ringmain_storage::log_manager::{LogManager, ManagedLog, PartitionKey, Slot};
+use room::{Claims, Rebuilds, Room};
 
 /// A disk counts as full until it has had ample space for this long.
 const FULL_DISK_HOLD: Duration = Duration::from_secs(3);
-/// On a full disk, a damaged copy is deleted before its rebuild only if this many replicas are in sync.
+/// On a disk without room, a damaged copy is deleted before its rebuild only if this many replicas are in sync.
 const FULL_DISK_REBUILD_ISR_MIN: usize = 2;
 /// The minimum time between two rebuilds of one replica.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -43,6 +46,7 @@ pub struct Repairs<D: Disk> {
     logs: Rc<LogManager<D, Rc<Partition<D>>>>,
     /// The replicas that are being rebuilt, each with its damaged copy if it has one.
     copies: RefCell<BTreeMap<PartitionKey, Option<PathBuf>>>,
+    rebuilds: RefCell<Rebuilds>,
     /// The diverged replicas. Tracked here, because a failed attempt to move a folder aside closes its replica.
     diverged: RefCell<BTreeSet<PartitionKey>>,
     attempted_at: RefCell<BTreeMap<PartitionKey, Duration>>,
@@ -72,12 +76,14 @@ where
     pub fn new(
         node: NodeId,
         logs: Rc<LogManager<D, Rc<Partition<D>>>>,
+        claims: Claims,
         report_time: Duration,
     ) -> Self {
         Self {
             node,
             logs,
             copies: RefCell::default(),
+            rebuilds: RefCell::new(Rebuilds::new(claims)),
             diverged: RefCell::default(),
             attempted_at: RefCell::default(),
             gap_due_since: RefCell::default(),
@@ -91,8 +97,12 @@ where
     pub(crate) async fn resume(&self) {
         match self.logs.damaged_copies().await {
             Ok(copies) => {
-                let copies = copies.into_iter().map(|(key, copy)| (key, Some(copy)));
-                self.copies.borrow_mut().extend(copies);
+                let known = copies.iter().map(|(key, copy)| (*key, Some(copy.clone())));
+                self.copies.borrow_mut().extend(known);
+                for (key, copy) in copies {
+                    let bytes = self.folder_bytes(&copy).await;
+                    self.rebuilds.borrow_mut().begin(key, bytes);
+                }
             }
             Err(error) => {
                 warn!(%error, "cannot look for damaged copies; they stay until the next start")
@@ -289,9 +299,11 @@ where
     /// not be cancelled.
     pub(crate) async fn set_aside(&self, key: PartitionKey, topic: &str, now: Duration) -> bool {
         self.attempted_at.borrow_mut().insert(key, now);
+        let mut log_bytes = None;
         if let Some(Slot::Online(replica)) = self.logs.get(key) {
             let _lock = replica.lock_edits().await;
             replica.resign();
+            log_bytes = Some(replica.log().size_bytes());
             if replica.is_diverged() {
                 self.diverged.borrow_mut().insert(key);
             }
@@ -306,11 +318,17 @@ where
                 );
                 self.diverged.borrow_mut().remove(&key);
                 self.copies.borrow_mut().entry(key).or_default();
+                (self.rebuilds.borrow_mut()).begin(key, log_bytes.unwrap_or(0));
                 true
             }
             Ok(Some(copy)) => {
                 warn!(topic, partition = key.partition, copy = %copy.display(), "rebuilding a damaged replica from its leader");
+                let bytes = match log_bytes {
+                    Some(bytes) => bytes,
+                    None => self.folder_bytes(&copy).await,
+                };
                 self.copies.borrow_mut().insert(key, Some(copy));
+                self.rebuilds.borrow_mut().begin(key, bytes);
                 true
             }
             Err(error) => {
@@ -318,6 +336,64 @@ where
                 false
             }
         }
+    }
+
+    /// An unreadable folder counts as empty. Its rebuild still stops when the disk is short of space.
+    async fn folder_bytes(&self, dir: &Path) -> u64 {
+        let files = self.logs.storage().disk.list_files(dir).await;
+        files.map_or(0, |files| files.iter().map(|it| it.1).sum())
+    }
+
+    pub(crate) fn has_rebuilds(&self) -> bool {
+        !self.rebuilds.borrow().keys().is_empty()
+    }
+
+    /// Decides which rebuilds may copy, and forgets those that are over. `spare_bytes` is `None` without a limit. `image`
+    /// is not older than the one given to [`Self::due`].
+    pub(crate) fn allot_room(&self, image: &MetadataImage, spare_bytes: Option<i128>) {
+        let mut rebuilds = self.rebuilds.borrow_mut();
+        for key in rebuilds.keys() {
+            let behind = image
+                .partition(key)
+                .filter(|(_, it)| it.replicas.contains(&self.node) && !it.isr.contains(&self.node));
+            let (Some((topic, _)), Some(slot)) = (behind, self.logs.get(key)) else {
+                rebuilds.end(key);
+                continue;
+            };
+            let former = rebuilds.room(key);
+            let Slot::Online(replica) = slot else {
+                rebuilds.claim(key, 0, spare_bytes);
+                continue;
+            };
+            rebuilds.claim(key, replica.log().size_bytes(), spare_bytes);
+            match (former, rebuilds.room(key)) {
+                (_, Some(Room::Enough)) => replica.wake_watchers(),
+                (Some(Room::TooSmall { .. }), _) => {}
+                (_, Some(Room::TooSmall { lacking_bytes })) => warn!(
+                    topic = &*topic.name,
+                    partition = key.partition,
+                    lacking_bytes,
+                    "the rebuild of a damaged replica waits for disk space"
+                ),
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether the replica is being rebuilt and must not fetch now. Its watchers are woken when it may go on.
+    pub(crate) fn awaits_room(&self, key: PartitionKey) -> bool {
+        // The leader's log may be larger than the damaged copy. Writes measure the space more often than the repairs do.
+        let room = self.rebuilds.borrow().room(key);
+        room.is_some_and(|it| it != Room::Enough || self.logs.storage().is_short_of_space())
+    }
+
+    /// The rebuilds that wait for space, each with the bytes that it lacks.
+    pub(crate) fn waiting_rebuilds(&self) -> Vec<(PartitionKey, u64)> {
+        self.rebuilds.borrow().waiting()
+    }
+
+    fn needs_room_of_copy(&self, key: PartitionKey) -> bool {
+        self.is_disk_full() || self.rebuilds.borrow().fits_only_without_copy(key)
     }
 
     /// Deletes the damaged copies that are not needed any more, and returns how many repairs that completes. `image` is
@@ -365,7 +441,8 @@ where
                     self.logs.discard(&copy).await
                 }
                 Some((_, it))
-                    if self.is_disk_full() && it.isr.len() >= FULL_DISK_REBUILD_ISR_MIN =>
+                    if self.needs_room_of_copy(key)
+                        && it.isr.len() >= FULL_DISK_REBUILD_ISR_MIN =>
                 {
                     warn!(copy = %copy.display(), "deleting a damaged copy to make room for the rebuilt replica");
                     self.logs.discard(&copy).await

@@ -117,6 +117,7 @@ impl Store {
             repairs: Repairs::new(
                 config.node_id,
                 Rc::clone(&logs),
+                Arc::clone(&dirs.get(dir).rebuild_claims),
                 config.cluster.session_timeout,
             ),
             logs,

@@ -93,6 +93,8 @@ pub struct LogDir {
     /// The number of folder changes, on all cores, that were deferred to the background because the disk stalled.
     pub late_changes: Arc<AtomicUsize>,
     pub removals: Arc<Removals>,
+    /// The bytes that each running rebuild of a damaged replica will still write, on all cores.
+    pub rebuild_claims: Arc<Mutex<BTreeMap<PartitionKey, u64>>>,
     is_lost: AtomicBool,
     is_forgotten: AtomicBool,
     /// The replacement of this directory, once it is forgotten.
@@ -106,6 +108,7 @@ impl LogDir {
             ballast: Arc::new(ballast_of(&path, shards.len())),
             late_changes: Arc::default(),
             removals: Arc::default(),
+            rebuild_claims: Arc::default(),
             id,
             path,
             has_metadata,

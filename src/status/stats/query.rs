@@ -148,6 +148,8 @@ pub struct Symptoms {
     /// The first few.
     pub missing_records: Vec<MissingRecords>,
     pub damaged_replicas: u64,
+    /// The first few rebuilds that wait for disk space, as `topic-0` and the bytes that it lacks.
+    pub waiting_rebuilds: Vec<(String, u64)>,
     pub is_disk_full: bool,
     /// Whether topics acknowledge before fsync by default.
     pub is_flush_relaxed: bool,

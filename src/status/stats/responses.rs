@@ -198,6 +198,9 @@ fn symptoms(
             .take(OFFLINE_LISTED_MAX)
             .collect(),
         damaged_replicas: shards.iter().map(|it| it.damaged_replicas()).sum(),
+        waiting_rebuilds: (shards.iter().flat_map(|it| it.waiting_rebuilds()))
+            .take(OFFLINE_LISTED_MAX)
+            .collect(),
         is_disk_full: shards.iter().any(|it| it.is_disk_full()),
         ignores_zookeeper: config.as_ref().is_some_and(|it| it.ignores_zookeeper),
         is_flush_relaxed: config.is_some_and(|it| it.is_flush_relaxed),

@@ -123,6 +123,13 @@ impl<D: Disk> CoreStorage<D> {
         is_used
     }
 
+    /// Measures how many bytes may be written before the device is short of space; negative if it is already. `None`
+    /// means no limit.
+    pub async fn measure_spare_bytes(&self, path: &Path) -> Option<i128> {
+        let (free_bytes, reserve_bytes) = self.space(path).await?;
+        Some(i128::from(free_bytes) - i128::from(reserve_bytes) * i128::from(LOW_SPACE_RESERVES))
+    }
+
     /// Whether the last check found ample space, and a new check that found `free_bytes` would change nothing.
     pub fn is_space_still_ample(&self, free_bytes: u64, total_bytes: u64) -> bool {
         let found = spare_of(free_bytes, self.reserve.bytes_of(total_bytes)).unwrap_or(0);

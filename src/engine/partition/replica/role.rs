@@ -349,6 +349,10 @@ impl<D: Disk> Partition<D> {
         self.replication.consumers.notify_all();
     }
 
+    pub(in crate::partition) fn wake_watchers(&self) {
+        self.replication.wake_watchers();
+    }
+
     /// Wakes `watcher` once, when a leader has something new to send or a follower something to report.
     pub fn watch(&self, watcher: &Waker) {
         let mut watchers = self.replication.watchers.borrow_mut();

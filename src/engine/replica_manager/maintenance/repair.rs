@@ -42,11 +42,12 @@ impl ReplicaManager {
         let lost = failed.iter().filter(|(_, dir)| dirs.get(*dir).is_lost());
         report.lost.extend(lost.map(|(key, _)| key));
         report.unwritable.extend(self.unopened());
-        let mut unrepaired = 0;
+        let (mut unrepaired, mut waiting) = (0, Vec::new());
         for store in self.stores().iter().filter(|it| !it.logs.has_failed()) {
             let mut own = ReplicaReport::default();
             store.repairs.report(&mut own, monotonic_now());
             unrepaired += store.repairs.unrepaired_count(&own);
+            waiting.extend(store.repairs.waiting_rebuilds());
             report.offline.extend(own.offline);
             report.damaged.extend(own.damaged);
             report.log_ends.extend(own.log_ends);
@@ -61,6 +62,13 @@ impl ReplicaManager {
             epoch.0 >= 0 || image.partition(*key).is_some_and(is_ahead)
         });
         (self.0.metrics).set_repair_state(unrepaired as u64, report.is_disk_full);
+        let named = |(key, bytes): (PartitionKey, u64)| {
+            Some((
+                format!("{}-{}", self.topic_name(key)?, key.partition),
+                bytes,
+            ))
+        };
+        (self.0.metrics).set_waiting_rebuilds(waiting.into_iter().filter_map(named).collect());
         // The controller takes this flag to mean that the node has no space for any replica.
         let is_full = |dir: &LogDir| dir.space().is_some_and(|it| it.is_full);
         report.is_disk_full &= !dirs.has_map() || dirs.online().all(|(_, dir)| is_full(dir));
@@ -121,6 +129,7 @@ impl ReplicaManager {
                 repairs
                     .verify_suspects(paced(SUSPECT_BYTES_PER_SECOND))
                     .await;
+                self.allot_room(&store).await;
                 let repaired = repairs.release_copies(&self.image()).await;
                 self.0.metrics.count_repairs(repaired);
                 if !self.start_rebuilds(&store).await {
@@ -139,6 +148,18 @@ impl ReplicaManager {
             }
         };
         zip(filling, zip(repairing, self.run_scrubber(&store))).await;
+    }
+
+    async fn allot_room(&self, store: &Store) {
+        if store.repairs.has_rebuilds() {
+            let spare_bytes = store.storage.measure_spare_bytes(&store.path).await;
+            store.repairs.allot_room(&self.image(), spare_bytes);
+        }
+    }
+
+    /// Whether the replica is being rebuilt, and must not fetch until its disk has room.
+    pub(crate) fn awaits_room(&self, key: PartitionKey) -> bool {
+        self.stores().iter().any(|it| it.repairs.awaits_room(key))
     }
 
     /// Starts only a few rebuilds at a time, because elections wait meanwhile. Returns false if no rebuild is needed.
@@ -177,6 +198,7 @@ impl ReplicaManager {
             self.open_all(vec![(key, Arc::clone(topic), config)], &mut [])
                 .await;
             self.assign_roles([key]).await;
+            self.allot_room(store).await;
         }
         self.recheck_failure(store);
         self.0.disk_moves_changed.notify_all();

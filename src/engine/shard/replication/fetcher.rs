@@ -222,8 +222,11 @@ impl Fetcher {
         let followed = all.get_mut(&key)?;
         partition.watch(&followed.waker);
         let position = partition.position()?;
-        let passes_throttle = || self.throttle.admits(key, &position, &followed.waker);
-        let is_fetch = followed.plan.poll(position, passes_throttle)? == Update::Fetch;
+        let may_fetch = || {
+            !self.peers.replicas.awaits_room(key)
+                && self.throttle.admits(key, &position, &followed.waker)
+        };
+        let is_fetch = followed.plan.poll(position, may_fetch)? == Update::Fetch;
         if is_fetch && position.flushed < position.end.offset {
             self.peers.replicas.reach("fetch during a flush");
         }

@@ -6,6 +6,7 @@ use super::overview::Reports;
 pub(super) use registry::read_only_notice;
 use ringmain_base::compact::SortCompact;
 use ringmain_base::text::{listed, needs_escape, shortened_to};
+use ringmain_base::units::show_bytes;
 use ringmain_cluster::MetadataImage;
 use ringmain_config::zookeeper;
 use ringmain_security::acl::ResourceType;
@@ -252,6 +253,18 @@ impl Finder<'_> {
                 format!("Node {id} has {count}"),
                 action.to_owned(),
             );
+        }
+        for (partition, lacking_bytes) in &symptoms.waiting_rebuilds {
+            let topic = self.visible_topic(partition);
+            let name = topic.map_or_else(|| "a damaged replica".to_owned(), |_| short(partition));
+            let summary = format!(
+                "Node {id} waits for {} more disk space to rebuild {name}",
+                show_bytes(*lacking_bytes)
+            );
+            let action = "The damaged copy is kept until the rebuilt replica is in sync, so the disk needs room for both. \
+                The rebuild goes on by itself when there is room. Enlarge the disk, free space on it, or move the replica to another node.";
+            let problem = self.add(Warning, "rebuild_waits", summary, action.to_owned());
+            problem.topic = topic.map(short);
         }
         let space = stats.disk_free_bytes.zip(stats.disk_total_bytes);
         let percent = space.and_then(|(free, total)| free.saturating_mul(100).checked_div(total));
