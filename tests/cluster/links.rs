@@ -1,11 +1,24 @@
 //! A link between two clusters, with failovers on both sides.
 
+mod reversal;
+
 use serde_json::json;
 
 use crate::harness::network::Network;
 use crate::harness::{Cluster, wait_equal, wait_for, wait_until};
 use crate::support::calls::{self, LATEST};
 use crate::support::skip;
+
+/// Starts a cluster of one node.
+pub fn start_single() -> Cluster {
+    let settings = [
+        ("default.replication.factor", "1"),
+        ("min.insync.replicas", "1"),
+    ];
+    let mut cluster = Cluster::configure(1, None, &settings);
+    cluster.revive();
+    cluster
+}
 
 #[test]
 #[ignore = "gate, release"]
@@ -96,14 +109,9 @@ fn a_link_leaves_a_source_leader_that_is_cut_off_from_its_cluster() {
     };
     let mut source =
         Cluster::configure(3, Some(&network), &[("broker.session.timeout.ms", "3000")]);
-    let single = [
-        ("default.replication.factor", "1"),
-        ("min.insync.replicas", "1"),
-    ];
-    let mut target = Cluster::configure(1, None, &single);
     source.revive();
     source.wait_healthy();
-    target.revive();
+    let target = start_single();
     source.create("t", &[1, 2, 3], &[]);
     source.write("t", "before");
     target.run(&format!("link create l --source {}", source.bootstrap()));

@@ -1,16 +1,18 @@
 //! Each runbook of `docs/runbooks.md`, with the commands that the page has.
 
+mod drill;
 mod operator;
-
-use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
 use crate::cgroup::Cgroup;
+use crate::harness::security::ADMIN;
 use crate::harness::{Cluster, wait_equal, wait_for, wait_until};
 use crate::power::filesystem::is_unavailable;
 use crate::support::batch::Batch;
+use crate::support::calls::describe_topic;
 use crate::support::{broker_binary, manual, skip};
+use drill::Shop;
 use operator::{Operator, Orders};
 
 const HEALTHY: &str = "all partitions are served";
@@ -252,19 +254,18 @@ fn upgrade_from(binary: &str) {
 #[test]
 #[ignore = "gate, release"]
 fn a_disaster_recovery_drill() {
-    let settings = [
-        ("ringmain.links.promote.quiet.ms", "500"),
-        ("ringmain.links.sync.interval.ms", "500"),
-    ];
-    let (primary, standby) = (Cluster::start(&settings), Cluster::start(&settings));
-    let mut orders = Orders::create(&primary);
-    let consume = |cluster: &Cluster| {
-        let values = cluster.run("consume orders --group billing");
-        BTreeSet::from_iter(values.lines().map(str::to_owned))
-    };
-    assert_eq!(consume(&primary).len(), 8);
+    let (primary, standby) = (drill::start_cluster(), drill::start_cluster());
+    drill::grant_rights(&primary);
+    let mut shop = Shop::create(&primary);
+    shop.write(&primary);
+    shop.consume(&primary);
     let mut operator = Operator::new("A disaster recovery drill", &primary);
     operator.add_profile("standby", &standby);
+    for (name, cluster) in [("primary", &primary), ("standby", &standby)] {
+        for user in [ADMIN, drill::LINK] {
+            operator.add_file(&format!("{name}-{user}.conf"), &cluster.tls_config(user));
+        }
+    }
 
     operator.run("link create");
     for (name, to, from) in [
@@ -272,23 +273,27 @@ fn a_disaster_recovery_drill() {
         ("primary", &primary, &standby),
     ] {
         operator.run_until("link status", |it| it.contains("caught up"));
-        let mut unread = orders.write();
+        shop.write(from);
         operator.by_hand("Stop the clients");
         operator.run("link promote");
         operator.by_hand(&format!("Start the clients against the {name}"));
-        orders.restart_against(to);
-        unread.extend(orders.write());
-        assert_eq!(consume(to), unread);
-        operator.run("link reverse");
+        shop.write(to);
+        shop.consume(to);
+        drill::assert_unfit_links_are_refused(to, from);
+        let topic_id = || describe_topic(&mut from[1].wire(), "orders").topic_id;
+        let former_id = topic_id();
+        let done = operator.run("link reverse");
+        assert!(done.contains("no records that this cluster lacks"));
+        assert_eq!(topic_id(), former_id);
         assert_eq!(to.json("link status"), json!({"links": []}));
         assert_eq!(from.json("link status dr")["state"], "copying");
+        Shop::assert_write_fails(from);
     }
     operator.finish();
 
-    orders.assert_complete(&primary);
-    wait_for("the standby's copy", || {
-        let copied = standby.run("consume orders").lines().count();
-        (copied == 48).then_some(()).ok_or(copied)
-    });
+    shop.write(&primary);
+    shop.consume(&primary);
+    shop.assert_complete(&primary);
+    shop.assert_complete(&standby);
     standby.run("link verify dr");
 }

@@ -5,6 +5,7 @@ mod clouds;
 mod copies;
 mod pace;
 mod restrictions;
+mod reversal;
 mod schemas;
 
 use std::fs;
@@ -720,6 +721,9 @@ fn a_tiered_mirror_follows_its_sources_log_start() {
     wait_local_start(&cluster, 36);
     assert_eq!(bases(&read(&cluster[1], 18, 39)), every_batch(18, 39));
     cluster.run("topic delete-records t --before 22 --yes");
+    let refused = cluster.command("link verify l").output().unwrap();
+    assert_eq!(refused.status.code(), Some(1));
+    cluster.run("topic alter t -c retention.bytes=1000000000");
     let said = cluster.run("link verify l");
     for part in [
         "3 batches",

@@ -1,7 +1,7 @@
 //! `ringmain` commands that run while a test goes on.
 
 use std::io::{Read, Write};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use super::node::{CLIENT_PORT, signal};
 use super::{Cluster, TIMEOUT};
@@ -17,13 +17,11 @@ impl Background {
             "{line} --bootstrap {}",
             cluster[node].address(CLIENT_PORT)
         ));
-        Self(
-            command
-                .stdin(Stdio::piped())
-                .stdout(Stdio::piped())
-                .spawn()
-                .unwrap(),
-        )
+        Self::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))
+    }
+
+    pub fn spawn(command: &mut Command) -> Self {
+        Self(command.spawn().unwrap())
     }
 
     pub fn input(&mut self, text: &str) {

@@ -70,6 +70,21 @@ impl Cluster {
         (partitions.filter(|it| it.replica_nodes.contains(&node.into()))).count()
     }
 
+    /// Makes `leader` the preferred leader of a topic whose partition is on nodes 1 to 3, and elects it.
+    pub fn elect(&self, topic: &str, leader: i32) {
+        self.wait_healthy();
+        let replicas = [leader, leader % 3 + 1, (leader + 1) % 3 + 1];
+        assert_eq!(self[leader].reassign(topic, 0, Some(&replicas)), 0);
+        for node in self.brokers_up() {
+            wait_equal("the first replica", leader, || {
+                calls::describe_topic(&mut node.wire(), topic).partitions[0].replica_nodes[0].0
+            });
+        }
+        self.run(&format!("cluster elect-leaders --topic {topic}"));
+        self.wait_state(topic, leader, &[1, 2, 3]);
+        assert_eq!(self.leader(topic).id, leader);
+    }
+
     pub fn wait_reassigned(&self) {
         for node in self.brokers_up() {
             wait_equal("the reassignments", Vec::new(), || node.reassignments());

@@ -22,6 +22,7 @@ pub const APP: &str = "app";
 /// The super user that nodes log in as, and the name in their certificates.
 pub const NODE: &str = "node";
 const USERS: [&str; 3] = [ADMIN, APP, NODE];
+const TLS_PORT: u16 = 19097;
 
 /// How nodes authenticate on the controller listener and on the inter-broker listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,11 +83,15 @@ fn plain_users() -> String {
 
 /// A file for `--command-config`.
 fn write_command_config(authority: &Authority, mechanism: &str, user: &str) -> PathBuf {
-    let path = authority.directory().join(format!("{user}.properties"));
     let properties = format!(
         "security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config={}\n",
         jaas(mechanism, user, "")
     );
+    write_properties(authority, user, &properties)
+}
+
+fn write_properties(authority: &Authority, name: &str, properties: &str) -> PathBuf {
+    let path = authority.directory().join(format!("{name}.properties"));
     fs::write(&path, properties).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     path
@@ -159,6 +164,44 @@ impl Cluster {
             self.set_identity(id, PeerListener::Controller, NODE);
             self.set_identity(id, PeerListener::Internal, NODE);
         }
+    }
+
+    /// Adds a listener with SASL_SSL and SCRAM to a secured cluster. Call it before the first start.
+    pub fn add_tls_listener(&mut self) {
+        let authority = &self.security.as_ref().expect("a secured cluster").authority;
+        for node in &mut self.nodes {
+            for (key, addition) in [
+                ("listeners", format!("TLS://{}", node.address(TLS_PORT))),
+                ("listener.security.protocol.map", "TLS:SASL_SSL".to_owned()),
+            ] {
+                node.set(key, &format!("{},{addition}", node.setting(key)));
+            }
+            let keystore = authority.keystore(&format!("tls-{}", node.id), &[&node.host]);
+            for (key, value) in [
+                ("ssl.keystore.location", keystore.display().to_string()),
+                (
+                    "scram-sha-512.sasl.jaas.config",
+                    jaas("SCRAM-SHA-512", ADMIN, ""),
+                ),
+            ] {
+                node.set(&format!("listener.name.tls.{key}"), &value);
+            }
+        }
+    }
+
+    pub fn tls_bootstrap(&self) -> String {
+        Vec::from_iter(self.nodes.iter().map(|it| it.address(TLS_PORT).to_string())).join(",")
+    }
+
+    /// A file with which kcat and the commands log in at [`Self::tls_bootstrap`].
+    pub fn tls_config(&self, user: &str) -> PathBuf {
+        let authority = &self.security.as_ref().expect("a secured cluster").authority;
+        let properties = format!(
+            "security.protocol=SASL_SSL\nssl.ca.location={}\nsasl.mechanism=SCRAM-SHA-512\nsasl.username={user}\nsasl.password={}\n",
+            authority.truststore().display(),
+            password(user)
+        );
+        write_properties(authority, &format!("{user}-tls"), &properties)
     }
 
     /// From its next start, the node authenticates to its peers as `user` on that listener.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::os::unix::fs::symlink;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use rdkafka::Message;
@@ -9,7 +10,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use tempfile::TempDir;
 
 use crate::clients::{self, Deliveries};
-use crate::harness::node::CLIENT_PORT;
+use crate::harness::security::ADMIN;
 use crate::harness::{Cluster, TIMEOUT, wait_for};
 use crate::support::manual::{code_lines, page};
 use crate::support::{broker_binary, temp_dir};
@@ -19,11 +20,11 @@ const PARTITIONS: i32 = 8;
 /// A test must take each line of the runbook's code blocks, in order.
 pub struct Operator {
     lines: VecDeque<String>,
-    /// Has `ringmain` and the profiles.
+    /// The working directory. It has `ringmain` and the profiles.
     home: TempDir,
     /// The value of `$NODE`.
     pub node: i32,
-    /// The address that stands for the runbook's host `primary-1`.
+    /// The addresses that stand for the runbook's host `primary-1`.
     primary: String,
 }
 
@@ -38,7 +39,7 @@ impl Operator {
             lines: lines.into(),
             home: temp_dir(),
             node: 1,
-            primary: cluster[1].address(CLIENT_PORT).to_string(),
+            primary: bootstrap(cluster),
         };
         symlink(broker_binary(), operator.home.path().join("ringmain")).unwrap();
         operator.add_profile("primary", cluster);
@@ -46,11 +47,20 @@ impl Operator {
         operator
     }
 
+    /// The profile of a secured cluster uses its TLS listener.
     pub fn add_profile(&self, name: &str, cluster: &Cluster) {
-        let bootstrap = cluster.bootstrap();
-        self.execute(&format!(
-            "ringmain profile create {name} --bootstrap {bootstrap}"
-        ));
+        let mut line = format!(
+            "ringmain profile create {name} --bootstrap {}",
+            bootstrap(cluster)
+        );
+        if cluster.security.is_some() {
+            line += &format!(" --command-config {}", cluster.tls_config(ADMIN).display());
+        }
+        self.execute(&line);
+    }
+
+    pub fn add_file(&self, name: &str, original: &Path) {
+        std::fs::copy(original, self.home.path().join(name)).unwrap();
     }
 
     /// Runs the next line, which must have `words`, and returns its output.
@@ -105,7 +115,8 @@ impl Operator {
         let path = format!("{}:{}", home.display(), std::env::var("PATH").unwrap());
         let output = Command::new("timeout")
             .args(["120", "sh", "-c"])
-            .arg(line.replace("primary-1:9092", &self.primary))
+            .arg(line.replace("primary-1:9093", &self.primary))
+            .current_dir(home)
             .env_clear()
             .env("PATH", path)
             .env("HOME", home)
@@ -121,6 +132,13 @@ impl Operator {
     }
 }
 
+fn bootstrap(cluster: &Cluster) -> String {
+    match cluster.security {
+        Some(_) => cluster.tls_bootstrap(),
+        None => cluster.bootstrap(),
+    }
+}
+
 /// An idempotent producer of numbered records to the topic `orders`.
 pub struct Orders {
     producer: BaseProducer<Deliveries>,
@@ -131,9 +149,10 @@ pub struct Orders {
 impl Orders {
     pub fn create(cluster: &Cluster) -> Self {
         cluster.run(&format!("topic create orders --partitions {PARTITIONS}"));
-        let deliveries = Deliveries::default();
+        let (mut config, deliveries) =
+            (clients::config(&cluster.bootstrap()), Deliveries::default());
         let mut orders = Self {
-            producer: producer(cluster, &deliveries),
+            producer: clients::producer(config.set("enable.idempotence", "true"), &deliveries),
             deliveries,
             sent: 0,
         };
@@ -141,25 +160,18 @@ impl Orders {
         orders
     }
 
-    pub fn restart_against(&mut self, cluster: &Cluster) {
-        self.producer = producer(cluster, &self.deliveries);
-    }
-
-    /// Writes a record to each partition, and returns the values.
+    /// Writes a record to each partition.
     #[track_caller]
-    pub fn write(&mut self) -> BTreeSet<String> {
-        let mut values = BTreeSet::new();
+    pub fn write(&mut self) {
         for partition in 0..PARTITIONS {
             let value = self.sent.to_string();
             let record = BaseRecord::with_opaque_to("orders", Box::new(self.sent));
             let record = record.partition(partition).payload(value.as_bytes());
             clients::send(&self.producer, record);
-            values.insert(value);
             self.sent += 1;
         }
         self.producer.flush(TIMEOUT).unwrap();
         assert_eq!(self.deliveries.with(|it| it.failed.pop()), None);
-        values
     }
 
     /// Writes once more. Each record must then be at the offset at which it was acknowledged.
@@ -175,9 +187,4 @@ impl Orders {
         let acknowledged = self.deliveries.with(|it| it.acknowledged.clone());
         assert_eq!(read, BTreeSet::from_iter(acknowledged));
     }
-}
-
-fn producer(cluster: &Cluster, deliveries: &Deliveries) -> BaseProducer<Deliveries> {
-    let mut config = clients::config(&cluster.bootstrap());
-    clients::producer(config.set("enable.idempotence", "true"), deliveries)
 }
