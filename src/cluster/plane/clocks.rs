@@ -21,6 +21,8 @@ use ringmain_base::{NodeId, TimestampMs};
 
 /// The clock of a node that has been silent for longer does not count.
 const READING_AGE_MAX: Duration = Duration::from_secs(10);
+/// A sole voter whose other nodes stay away for this long after its start goes by its own clock.
+const FIRST_READING_WAIT_MAX: Duration = Duration::from_secs(300);
 /// A larger difference from the cluster's time is logged, and so is a longer wait for it.
 const UNREPORTED_MS_MAX: i64 = 60_000;
 
@@ -87,7 +89,8 @@ impl Clocks {
     fn take_median(&mut self, is_alone: bool, now: Duration) {
         self.others
             .retain(|_, (_, at)| now <= *at + READING_AGE_MAX);
-        if is_alone || !self.others.is_empty() {
+        let has_given_up = self.cluster.is_none() && now >= FIRST_READING_WAIT_MAX;
+        if is_alone || has_given_up || !self.others.is_empty() {
             let others = self.others.values().filter_map(|it| it.0);
             let mut origins: Vec<i64> = others.chain(self.own).collect();
             origins.sort_compact();
@@ -144,6 +147,14 @@ mod tests {
         }
         leader.take_median(false, NOW);
         leader
+    }
+
+    #[test]
+    fn a_leader_that_never_hears_from_the_others_takes_its_own_time_at_last() {
+        let mut lone = leader(RIGHT, &[]);
+        assert_eq!(cluster_ms(&lone, NOW), None);
+        lone.take_median(false, FIRST_READING_WAIT_MAX);
+        assert_eq!(cluster_ms(&lone, NOW), Some(RIGHT));
     }
 
     fn cluster_ms(clocks: &Clocks, now: Duration) -> Option<i64> {

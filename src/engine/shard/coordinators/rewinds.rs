@@ -156,7 +156,8 @@ async fn query_leader(
     leader: NodeId,
     items: &[(PartitionKey, LeaderEpoch)],
 ) -> Option<Vec<Takeover>> {
-    let asked_at = TimestampMs::now();
+    // The clock of the commits.
+    let asked_at = coordinators.replicas.time_range().latest;
     let starts = if leader == coordinators.replicas.config().node_id {
         coordinators
             .mailbox
