@@ -126,13 +126,19 @@ pub(super) fn step(
             config: TopicConfig::from_overrides(&defaults, &topic.overrides),
             is_purged: is_purged_when_read(&defaults, topic),
         };
-        if verified.next.is_none() {
+        let is_continued = verified.next.is_some();
+        if !is_continued {
             let sealed_at = mirror.seals.get(&partition).map(|it| it.end);
             sides.begin(verified, sealed_at).map_err(failed)?;
         }
         let is_compacted = sides.config.cleanup_policy.compact;
         let mut passes = match token {
             Some(token) => runner.paused.take(&token, key).map_err(failed)?,
+            None if is_compacted && is_continued => {
+                let reason =
+                    "this command cannot continue the comparison; use that of the node's release";
+                return Err(failed(reason.to_owned()));
+            }
             None => Passes::new(is_compacted.then(|| LossSearch::new(KEYS_MAX))),
         };
         while !passes.is_done() && verified.difference.is_none() {

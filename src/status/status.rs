@@ -264,6 +264,7 @@ mod tests {
         response["disks"][0]["append_reserve_bytes"] = json!(0);
         response["disks"][0]["released_bytes"] = json!(0);
         response["disks"][0]["device"] = Value::Null;
+        response["disks"][0]["boot_id"] = Value::Null;
         response["cluster"]["balancing"] = Value::Null;
         response["cluster"]["no_spare_replica_topics"] = json!([]);
         response["cluster"]["short_internal_topics"] = json!([]);

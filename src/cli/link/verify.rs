@@ -208,6 +208,9 @@ fn print(results: &[Verified], differing: usize, unmirrored: &[Note]) -> Result<
             "; {} more are compacted on one side",
             grouped(total.compacted_batches)
         );
+        if (results.iter()).any(|it| it.start.is_none() && it.tally.compacted_batches > 0) {
+            line += ", or lost, which a node of 0.5.0 or earlier cannot tell";
+        }
     }
     let sum = |count: fn(&Verified) -> Option<i64>| {
         let counts = results
