@@ -20,7 +20,7 @@ use kafka_protocol::ResponseError;
 
 use super::{BothArgs, link_status, listed, parse_addresses, read_properties};
 use outcome::{Outcome, TopicOutcome};
-use plans::{Replaced, TopicPlan};
+use plans::TopicPlan;
 use ringmain_base::TimestampMs;
 use ringmain_base::text::counted;
 use ringmain_client::topics::{LATEST, all_of};
@@ -64,7 +64,7 @@ pub(super) struct ReverseArgs {
     /// Also leave out these topics, which stay as they are at the source
     #[arg(long, value_name = "PATTERN")]
     exclude_topic: Vec<String>,
-    /// Where a partition of these topics cannot go on in place, treat all its records as uncopied, and copy it anew
+    /// Where a partition of these topics cannot go on in place or lacks old records, treat all its records as uncopied, and copy it anew
     #[arg(long, value_name = "TOPIC", value_delimiter = ',')]
     recopy: Vec<String>,
     /// Do not keep the records that only the source has
@@ -95,7 +95,9 @@ struct Run<'a> {
     copied: Copied,
     /// Of the new link.
     spec: LinkSpec,
-    replaced: Replaced,
+    topics: checks::Topics,
+    /// The groups of this cluster.
+    groups: checks::Groups,
 }
 
 pub(super) fn run(args: &ReverseArgs) -> Result<(), Failure> {
@@ -120,7 +122,8 @@ pub(super) fn run(args: &ReverseArgs) -> Result<(), Failure> {
         copied: api::change(&mut here, &Request::Copied { name: name.clone() })?,
         spec: reversed_spec(args, &link, &mut here)?,
         clusters: Clusters { here, old },
-        replaced: Replaced::new(),
+        topics: checks::Topics::default(),
+        groups: checks::Groups::new(),
     };
     let mut outcome = run.check()?;
     let is_refused = !outcome.refusals.is_empty();
@@ -174,19 +177,14 @@ impl Run<'_> {
             (&self.copied, reversed.as_ref()),
             &mut refusals,
         )?;
-        self.replaced = topics.replaced.clone();
-        let groups = checks::groups_of(&mut self.clusters.here, &topics)?;
+        self.groups = checks::groups_of(&mut self.clusters.here, &topics)?;
+        self.topics = topics;
         let report = self.try_new_link()?;
-        refusals.extend(checks::missing_rights(
-            (&self.spec, &report),
-            &topics,
-            &groups,
-        )?);
+        let missing = checks::missing_rights((&self.spec, &report), &self.topics, &self.groups)?;
+        refusals.extend(missing);
         let (plans, unproved) = self.plan(false)?;
         refusals.extend(unproved);
-        let old_groups = checks::groups_of(&mut self.clusters.old, &topics)?;
-        let groups =
-            checks::compare_groups((&old_groups, &groups), (&self.spec, &plans), &mut refusals)?;
+        let groups = self.compare_groups(&plans, &mut refusals)?;
         let (names, mut outcomes) = (uncopied_topics(reversed.as_ref()), Vec::new());
         for plan in &plans {
             let outcome = self.count(plan)?;
@@ -205,6 +203,8 @@ impl Run<'_> {
         }
         let mut not_copied = report.not_copied;
         not_copied.retain(|it| it.kind == "topic" || it.kind == "group");
+        not_copied.append(&mut self.topics.notes);
+        not_copied.extend(plans.iter().filter_map(TopicPlan::note));
         Ok(Outcome {
             link: args.name.clone(),
             is_dry_run: args.dry_run,
@@ -235,7 +235,7 @@ impl Run<'_> {
         let request = Request::Fence {
             name: self.args.name.clone(),
             spec: Box::new(self.spec.clone()),
-            topics: BTreeSet::from_iter(self.replaced.keys().cloned()),
+            topics: BTreeSet::from_iter(self.topics.replaced.keys().cloned()),
             security: self.copied.security.clone(),
             is_dry_run,
         };
@@ -260,8 +260,28 @@ impl Run<'_> {
     }
 
     fn plan(&mut self, is_final: bool) -> Result<(Vec<TopicPlan>, Vec<String>), Failure> {
-        let topics = (&self.replaced, &self.copied);
+        let topics = (&self.topics.replaced, &self.copied);
         plans::plan(self.args, &mut self.clusters, topics, is_final)
+    }
+
+    fn compare_groups(
+        &mut self,
+        plans: &[TopicPlan],
+        refusals: &mut Vec<String>,
+    ) -> Result<Vec<checks::GroupChange>, Failure> {
+        let old = checks::groups_of(&mut self.clusters.old, &self.topics)?;
+        checks::compare_groups((&old, &self.groups), (&self.spec, plans), refusals)
+    }
+
+    /// Plans the fenced topics once their logs are settled. The controller refuses a cut after any later election.
+    fn plan_settled(&mut self) -> Result<(Vec<TopicPlan>, Vec<String>), Failure> {
+        loop {
+            plans::await_settled(&mut self.clusters, &self.topics.replaced)?;
+            let (plans, refusals) = self.plan(true)?;
+            if (plans.iter().flat_map(|it| &it.partitions)).all(|it| it.facts.is_settled) {
+                return Ok((plans, refusals));
+            }
+        }
     }
 
     fn count(&mut self, plan: &TopicPlan) -> Result<TopicOutcome, Failure> {
@@ -271,7 +291,10 @@ impl Run<'_> {
     }
 
     fn confirm(&mut self, outcome: &Outcome) -> Result<(), Failure> {
-        let (args, topics) = (self.args, Vec::from_iter(self.replaced.keys().cloned()));
+        let (args, topics) = (
+            self.args,
+            Vec::from_iter(self.topics.replaced.keys().cloned()),
+        );
         let question = || {
             format!(
                 "Make {} at the source {} read-only mirrors of this cluster ({}; {})?",
@@ -291,23 +314,21 @@ impl Run<'_> {
     /// Replaces the planned topics of `outcome` with what was done.
     fn carry_out(&mut self, outcome: &mut Outcome) -> Result<(), Failure> {
         self.fence(false)?;
-        plans::await_settled(&mut self.clusters, &self.replaced)?;
-        let (plans, unproved) = self.plan(true)?;
-        refuse_any("the source's topics stay fenced", &unproved)?;
-        // The controller refuses a cut after any later election.
-        let mut partitions = plans.iter().flat_map(|it| &it.partitions);
-        if !partitions.all(|it| it.facts.is_settled) {
-            return Err(Failure::run("the source has had an election meanwhile"));
-        }
+        let (plans, mut refusals) = self.plan_settled()?;
+        outcome.groups = self.compare_groups(&plans, &mut refusals)?;
+        refuse_any("the source's topics stay fenced", &refusals)?;
         let mut names = uncopied_topics(self.reversed_link()?.as_ref());
-        outcome.topics.clear();
-        for plan in &plans {
-            let mut done = self.count(plan)?;
+        for (plan, checked) in plans.iter().zip(std::mem::take(&mut outcome.topics)) {
             let name = names.remove(&plan.name);
             let name =
                 name.ok_or_else(|| Failure::run(format!("{} has lost its fence", plan.name)))?;
+            let mut done = match checked.uncopied_records > 0 && !self.args.discard_uncopied {
+                true => checked,
+                false => self.count(plan)?,
+            };
             if done.uncopied_records > 0 && !self.args.discard_uncopied {
-                keeping::keep(&mut self.clusters.old, plan, &name)?;
+                let kept = keeping::keep(&mut self.clusters.old, plan, &name)?;
+                done = TopicOutcome::of(plan, Some(kept));
                 done.kept_in = Some(name);
             }
             outcome.topics.push(done);

@@ -14,6 +14,8 @@ use ringmain_tier::keys::Stamp;
 
 /// The metadata level of [`Reversal`], and of the evidence in a [`Seal`](super::Seal).
 pub(crate) const REVERSAL_LEVEL: u16 = 5;
+/// Part of the name of every [`uncopied_topic`].
+pub const UNCOPIED_INFIX: &str = ".uncopied-";
 /// This leaves room for 286 reversals of one topic.
 const EPOCHS_PER_ERA: i32 = 2_000_000;
 
@@ -88,7 +90,7 @@ pub struct LoweredTier {
 /// The topic that keeps the records of `topic` that only this cluster had. See [`Reversal::fenced_ms`].
 pub fn uncopied_topic(topic: &str, fenced_ms: i64) -> String {
     const NAME_CHARS_MAX: usize = 249;
-    let suffix = format!(".uncopied-{fenced_ms}");
+    let suffix = format!("{UNCOPIED_INFIX}{fenced_ms}");
     if topic.len() + suffix.len() <= NAME_CHARS_MAX {
         return format!("{topic}{suffix}");
     }

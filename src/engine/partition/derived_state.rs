@@ -86,6 +86,8 @@ impl Replayed {
         }
         let attributes = Attributes(batch.attributes());
         if !attributes.is_transactional() || batch.records_count() == 0 {
+            // A producer from before a reversal has gone on at the source, so its sequence numbers here are out of date.
+            self.producers.forget_unless_open(batch.producer_id());
             return None;
         }
         if attributes.is_control()

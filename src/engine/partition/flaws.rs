@@ -92,6 +92,12 @@ pub enum Flaw {
     WritesBehindFence,
     /// A reversal ignores the transactions that are open at the cut.
     OpenTransactionsNotKept,
+    /// A fenced leader appends the marker of a transaction that has no records there.
+    MarkersBehindFence,
+    /// A reversal goes on in place although the source has deleted markers that the mirror needs.
+    DeletedMarkersIgnored,
+    /// A compacted replica that was down through two reversals is only truncated.
+    MissedCutIgnored,
 }
 
 thread_local! {

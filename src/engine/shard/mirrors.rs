@@ -22,6 +22,7 @@ use super::runtime::ShardsHandle;
 use crate::partition::mirror::replica::MirrorError;
 use crate::partition::mirror::{MirrorAppend, MirrorPosition};
 use crate::partition::replica::commit::CommitTarget;
+use crate::partition::replica::{PartitionRead, SharedFile};
 use crate::partition::state::Isolation;
 use crate::partition::{Partition, PartitionError, StorageError};
 use crate::replica_manager::hooks::ReplicaEvent;
@@ -348,19 +349,30 @@ impl Shard {
         if !partition.is_remote(from) {
             return partition.read_into_memory(from, bytes_max).await.map(Some);
         }
+        let read = self.read_remote(&partition, from, bytes_max, Isolation::HighWatermark);
+        match read.await? {
+            Some(mut read) => Ok(Some(read.take_batches::<ShardDisk>().await?)),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns `None` while the batches are being loaded from the object store.
+    async fn read_remote(
+        &self,
+        partition: &Rc<Partition<ShardDisk>>,
+        offset: Offset,
+        bytes_max: usize,
+        isolation: Isolation,
+    ) -> Result<Option<PartitionRead<SharedFile<ShardDisk>>>, PartitionError> {
         let item = ReadItem {
-            key,
-            offset: from,
+            key: partition.key(),
+            offset,
             bytes_max,
             leader_epoch: LeaderEpoch::UNKNOWN,
-            isolation: Isolation::HighWatermark,
+            isolation,
         };
-        let read = self.read_replica(&partition, &item, bytes_max, FirstBatch::AnySize, false);
-        let mut read = read.await?;
-        if read.bytes == 0 && read.has_more {
-            return Ok(None);
-        }
-        Ok(Some(read.take_batches::<ShardDisk>().await?))
+        let read = self.read_replica(partition, &item, bytes_max, FirstBatch::AnySize, false);
+        Ok(Some(read.await?).filter(|it| it.bytes > 0 || !it.has_more))
     }
 
     /// Returns the partition unless it is moving, because a moving partition accepts no appends.

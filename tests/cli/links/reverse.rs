@@ -320,6 +320,7 @@ fn a_topic_that_was_compacted_with_uncopied_records_is_refused_or_copied_anew() 
     );
     assert_has(&output(source, "link status"), &["no links"]);
     let done = json_of(target, &format!("{REVERSE} --recopy c"));
+    assert_eq!(done["topics"][0]["may_include_copied"], true);
     assert_values(source, "c", &["a1", "b1"]);
     let kept = output(source, &format!("consume {}", pair.kept_in(&done)));
     assert!(kept.starts_with("b1\nuncopied\n"), "{kept}");
@@ -338,7 +339,9 @@ fn a_topic_of_the_same_name_that_was_never_copied_is_refused_or_left_out() {
         &refusal(&pair.target, REVERSE),
         &["twin-0", "has never copied it"],
     );
-    output(&pair.target, &format!("{REVERSE} --exclude-topic twin"));
+    calls::create_topic(&mut pair.source.wire(), "lone", 1);
+    let done = output(&pair.target, &format!("{REVERSE} --exclude-topic twin"));
+    assert_has(&done, &["topic lone: only the source has it"]);
     assert_values(&pair.source, "twin", &["theirs"]);
 }
 
@@ -470,4 +473,19 @@ fn transaction_markers_are_not_reported_as_records() {
     source.stop();
     let line = format!("log verify {}", source.data_dir().join("t-0").display());
     assert_has(&output(&pair.target, &line), &[" 1 record,"]);
+}
+
+#[test]
+#[ignore = "gate, release"]
+fn a_producer_that_followed_the_clients_goes_on_at_the_old_primary() {
+    let pair = Pair::start(&["t"]);
+    let response = calls::init_producer_id(&mut pair.source.wire(), 4);
+    let (id, epoch) = (response.producer_id.0, response.producer_epoch);
+    let batch = |sequence| Batch::of(&["v"]).producer(id, epoch, sequence);
+    write(&pair.source, "t", &batch(0));
+    pair.promote("", "t");
+    write(&pair.target, "t", &batch(1));
+    output(&pair.target, REVERSE);
+    output(&pair.source, "link promote l --yes");
+    assert_eq!(write(&pair.source, "t", &batch(2)), 2);
 }

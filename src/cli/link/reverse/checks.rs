@@ -8,15 +8,19 @@ use super::Clusters;
 use super::plans::{Replaced, TopicPlan};
 use ringmain_client::Cluster;
 use ringmain_client::groups::{GroupListing, GroupOffsets};
+use ringmain_cluster::links::reversal::UNCOPIED_INFIX;
 use ringmain_cluster::links::{LinkSpec, NameFilter};
 use ringmain_command::Failure;
-use ringmain_links::api::{Copied, LinkStatus, Report, Stage};
+use ringmain_links::api::{Copied, LinkStatus, Note, Report, Stage};
 use ringmain_links::{Matcher, copyable};
 
 /// The topics of this cluster that the new link copies.
+#[derive(Default)]
 pub(super) struct Topics {
     pub all: BTreeSet<String>,
     pub replaced: Replaced,
+    /// The topics that only the old primary has.
+    pub notes: Vec<Note>,
 }
 
 /// A group whose offset at the old primary is not the one here.
@@ -56,7 +60,21 @@ pub(super) fn select_topics(
     (copied, reversed): (&Copied, Option<&LinkStatus>),
     refusals: &mut Vec<String>,
 ) -> Result<Topics, Failure> {
-    let (mut filter, old) = (matcher(&spec.topics)?, clusters.old.info()?);
+    let mut filter = matcher(&spec.topics)?;
+    let (old, here) = (clusters.old.info()?, clusters.here.info()?);
+    let shared = BTreeSet::from_iter(here.topics.iter().map(|it| &it.name));
+    let only_there = copyable(&old).map(|it| &it.name);
+    let only_there = only_there
+        .filter(|it| !shared.contains(it) && !it.contains(UNCOPIED_INFIX) && filter.matches(it));
+    let notes =
+        Vec::from_iter(
+            only_there.map(|name| Note {
+                kind: "topic".to_owned(),
+                name: name.clone(),
+                reason: "only the source has it; it stays there, writable, and with no copy here"
+                    .to_owned(),
+            }),
+        );
     let mut left_in = matcher(&NameFilter {
         include: Vec::new(),
         exclude: excluded.to_vec(),
@@ -66,7 +84,7 @@ pub(super) fn select_topics(
     let mirrors = BTreeSet::from_iter(mirrors.map(|it| &it.name));
     let old = BTreeMap::from_iter(old.topics.iter().map(|it| (&it.name, it.partitions.len())));
     let (mut all, mut replaced) = (BTreeSet::new(), Replaced::new());
-    for topic in copyable(&clusters.here.info()?) {
+    for topic in copyable(&here) {
         let (name, ours) = (&topic.name, topic.partitions.len());
         // A topic keeps its mirror when the link's filter changes.
         if !(filter.matches(name) || copied.topics.contains_key(name) && left_in.matches(name)) {
@@ -84,7 +102,11 @@ pub(super) fn select_topics(
             None => {}
         }
     }
-    Ok(Topics { all, replaced })
+    Ok(Topics {
+        all,
+        replaced,
+        notes,
+    })
 }
 
 /// The groups of a cluster that have offsets in `topics`, with those offsets.

@@ -2,7 +2,7 @@
 //! value, timestamp and headers, and gets headers that name its origin.
 //!
 //! A fenced log gets no new records, so a partition and an offset identify a record. A second run copies those that the
-//! topic lacks.
+//! topic lacks. All runs write as one idempotent producer, so the broker refuses a killed run's late requests.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::logs::read_pages;
 use super::plans::TopicPlan;
-use ringmain_base::Offset;
+use ringmain_base::{Offset, ProducerEpoch, ProducerId};
 use ringmain_client::consumer::{
     Consumer, ConsumerOptions, Event, FetchedBatch, Next, PartitionRange,
 };
@@ -24,6 +24,8 @@ use ringmain_protocol::batch::Compression;
 use ringmain_protocol::contents::RecordContents;
 
 const OFFSET_HEADER: &str = "ringmain.origin.offset";
+/// No cluster hands out this id. It is just below their random ranges.
+const PRODUCER_ID: ProducerId = ProducerId((1 << 48) - 1);
 /// None of the cluster's defaults may delete, refuse or change a record.
 const SETTINGS: [(&str, &str); 9] = [
     ("cleanup.policy", "delete"),
@@ -38,6 +40,15 @@ const SETTINGS: [(&str, &str); 9] = [
 ];
 
 type Visit<'a> = &'a mut dyn FnMut(i32, &RecordContents<'_>) -> Result<(), Failure>;
+
+/// What a partition has of the records to keep.
+#[derive(Default, PartialEq, Eq)]
+struct Present {
+    /// The offsets that they had, as ascending runs.
+    origins: Vec<Range<i64>>,
+    /// How many records [`PRODUCER_ID`] has written.
+    written: i64,
+}
 
 /// Counts the records to keep.
 pub(super) fn count(old: &mut Cluster, topic: &TopicPlan) -> Result<u64, Failure> {
@@ -83,13 +94,34 @@ fn create(
     }
 }
 
-/// Returns once all in-sync replicas of the topic `name` have every record to keep.
-pub(super) fn keep(old: &mut Cluster, topic: &TopicPlan, name: &str) -> Result<(), Failure> {
+/// Returns the number of records to keep, once all in-sync replicas of the topic `name` have them.
+pub(super) fn keep(old: &mut Cluster, topic: &TopicPlan, name: &str) -> Result<u64, Failure> {
     if old.find_topic(name)?.is_none() {
         create(old, topic, name, false)?;
     }
     let kept = old.new_topic(name)?;
-    let present = origins_in(old, &kept)?;
+    let mut present = present_in(old, &kept)?;
+    // If a late request arrives first, the broker refuses this run's batch, or takes it for a retry. So only a pass
+    // that finds every record ends the copy.
+    loop {
+        let copied = copy_missing(old, (topic, &kept), &present);
+        if let Ok((count, 0)) = copied {
+            return Ok(count);
+        }
+        let former = std::mem::replace(&mut present, present_in(old, &kept)?);
+        if present == former {
+            copied?;
+            return Err(Failure::run(format!("`{name}` has not stored all records")));
+        }
+    }
+}
+
+/// Returns the number of records to keep, and how many of them were missing.
+fn copy_missing(
+    old: &mut Cluster,
+    (topic, kept): (&TopicPlan, &TopicInfo),
+    present: &BTreeMap<i32, Present>,
+) -> Result<(u64, u64), Failure> {
     let cluster_id = old.metadata(Some(&[]))?.cluster_id.unwrap_or_default();
     let options = ProducerOptions {
         acks: -1,
@@ -97,9 +129,15 @@ pub(super) fn keep(old: &mut Cluster, topic: &TopicPlan, name: &str) -> Result<(
         timeout: old.options().timeout,
     };
     let connected = Cluster::connect(&old.addresses()?, old.connector())?;
-    let (producer, mut sent) = (Producer::start(connected, &kept, options)?, 0);
+    let written = |partition: i32| present.get(&partition).map_or(0, |it| it.written);
+    let session = (PRODUCER_ID, ProducerEpoch(0));
+    let producer = Producer::resume(connected, kept, options, session, &written)?;
+    let (mut count, mut sent) = (0, 0);
     let copied = read_uncopied(old, topic, &mut |partition, record| {
-        let runs = present.get(&partition).map_or(&[][..], Vec::as_slice);
+        count += 1;
+        let runs = present
+            .get(&partition)
+            .map_or(&[][..], |it| &it.origins[..]);
         let run = runs.get(runs.partition_point(|it| it.end <= record.offset.0));
         if run.is_some_and(|it| it.contains(&record.offset.0)) {
             return Ok(());
@@ -129,29 +167,26 @@ pub(super) fn keep(old: &mut Cluster, topic: &TopicPlan, name: &str) -> Result<(
     if let Some(failure) = report.failure {
         return Err(failure.error.into());
     }
-    copied?;
-    match report.acknowledged == sent {
-        true => Ok(()),
-        false => Err(Failure::run(format!(
-            "`{name}` has not acknowledged all records"
-        ))),
-    }
+    copied.map(|()| (count, sent))
 }
 
-/// Returns the offsets that the records of `kept` had, as ascending runs for each partition.
-fn origins_in(
-    old: &mut Cluster,
-    kept: &TopicInfo,
-) -> Result<BTreeMap<i32, Vec<Range<i64>>>, Failure> {
+/// Reads all of `kept`.
+fn present_in(old: &mut Cluster, kept: &TopicInfo) -> Result<BTreeMap<i32, Present>, Failure> {
     let indexes = kept.indexes();
     let starts = all_of(old.offsets(kept, &indexes, EARLIEST, false)?)?;
     let ends = all_of(old.offsets(kept, &indexes, LATEST, false)?)?;
     let ranges = starts.into_iter().zip(ends.into_values());
     let ranges = ranges.map(|((partition, start), end)| (partition, start..end));
-    let mut origins = BTreeMap::<i32, Vec<Range<i64>>>::new();
-    read(old, kept, ranges.collect(), &mut |batch| {
-        let runs = origins.entry(batch.partition).or_default();
+    let ranges: BTreeMap<i32, Range<i64>> = ranges.collect();
+    let mut present = BTreeMap::<i32, Present>::new();
+    for (partition, range) in &ranges {
+        present.entry(*partition).or_default().written = range.start;
+    }
+    let unread = read(old, kept, ranges, &mut |batch| {
+        let found = present.entry(batch.partition).or_default();
+        let runs = &mut found.origins;
         for record in batch.records() {
+            found.written += i64::from(batch.producer_id() == PRODUCER_ID);
             let headers = record.map_err(Failure::run)?.headers.iter();
             let header = headers.filter(|it| it.0 == OFFSET_HEADER.as_bytes()).last();
             let offset = header.and_then(|it| str::from_utf8(it.1?).ok()?.parse::<i64>().ok());
@@ -165,7 +200,10 @@ fn origins_in(
         }
         Ok(())
     })?;
-    for runs in origins.values_mut() {
+    if let Some((index, range)) = unread.first_key_value() {
+        return Err(unreturned(&kept.name, *index, range.start));
+    }
+    for runs in present.values_mut().map(|it| &mut it.origins) {
         runs.sort_unstable_by_key(|it| it.start);
         runs.dedup_by(|next, run| {
             let is_joined = next.start <= run.end;
@@ -177,7 +215,13 @@ fn origins_in(
             is_joined
         });
     }
-    Ok(origins)
+    Ok(present)
+}
+
+fn unreturned(topic: &str, index: i32, offset: i64) -> Failure {
+    Failure::run(format!(
+        "the source does not return offset {offset} of {topic}-{index}"
+    ))
 }
 
 /// Visits the committed records that the plan keeps.
@@ -209,10 +253,7 @@ fn read_uncopied(old: &mut Cluster, topic: &TopicPlan, visit: Visit<'_>) -> Resu
         };
         let pages = read_pages(old, &[(&topic.name, index, query)])?;
         if (pages.iter()).any(|it| !it.batches.is_empty() && !it.facts.has_open_transaction) {
-            return Err(Failure::run(format!(
-                "the source does not return offset {} of {}-{index}",
-                range.start, topic.name
-            )));
+            return Err(unreturned(&topic.name, index, range.start));
         }
     }
     Ok(())

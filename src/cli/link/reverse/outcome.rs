@@ -35,6 +35,8 @@ pub(super) struct TopicOutcome {
     pub uncopied_records: u64,
     /// The topic at the source that has them.
     pub kept_in: Option<String>,
+    /// Whether this cluster may have, or have had, some of them. `None` if an earlier run has made the mirror.
+    may_include_copied: Option<bool>,
     is_discarded: bool,
 }
 
@@ -46,6 +48,7 @@ impl TopicOutcome {
             resumes_at: plan.partitions.iter().map(|it| it.resumes_at().0).collect(),
             uncopied_records: counted.unwrap_or_else(|| plan.uncopied_offsets()),
             kept_in: None,
+            may_include_copied: Some(plan.partitions.iter().any(|it| it.may_keep_copied())),
             is_discarded: counted.is_none(),
         }
     }
@@ -56,6 +59,7 @@ impl TopicOutcome {
             resumes_at: Vec::new(),
             uncopied_records: records,
             kept_in: Some(kept_in),
+            may_include_copied: None,
             is_discarded: false,
         }
     }
@@ -66,7 +70,7 @@ impl Outcome {
     pub fn uncopied(&self) -> String {
         let records = self.topics.iter().map(|it| it.uncopied_records).sum();
         match (records, self.topics.iter().any(|it| it.is_discarded)) {
-            (0, _) => "the source has no records that this cluster lacks".to_owned(),
+            (0, _) => "in these topics, the source has no records that were not copied".to_owned(),
             (_, true) => format!(
                 "DISCARDED, because only the source has them: {}",
                 RecordCount::of_offsets(records)
@@ -102,6 +106,9 @@ impl Outcome {
             print_line(&match topic == SCHEMAS_TOPIC {
                 true => format!(
                     "  list the schemas of {topic} with `{read}`, and register here those that you need"
+                ),
+                false if it.may_include_copied != Some(false) => format!(
+                    "  those of {topic} may include records that were copied; read them with `{read}`, and pass only the missing ones to `ringmain produce {topic} --json`"
                 ),
                 false => format!(
                     "  replay those of {topic} with `{read} | ringmain produce {topic} --json`"

@@ -7,13 +7,16 @@ use std::time::{Duration, Instant};
 use super::logs::{plan_all, read_pages};
 use super::{Clusters, ReverseArgs};
 use ringmain_base::Offset;
+use ringmain_base::text::counted;
 use ringmain_cluster::controller::links::reversing::TopicCut;
 use ringmain_command::progress::poll_until_done;
 use ringmain_command::{Failure, print_notice};
 use ringmain_engine::partition::mirror::reversal::{Plan, Query, Terms};
-use ringmain_links::api::Copied;
+use ringmain_links::api::{Copied, Note};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A leader learns of the fence within this time, unless somebody has lifted it.
+const FENCE_WAIT_MAX: Duration = Duration::from_secs(30);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The old primary's topics that are to become mirrors, with their partition counts.
@@ -34,6 +37,19 @@ impl TopicPlan {
             since_ms: self.since_ms.filter(|_| is_behind),
             partitions: self.partitions.iter().map(|it| it.change).collect(),
         }
+    }
+
+    /// Says what the mirror will lack, if anything.
+    pub fn note(&self) -> Option<Note> {
+        let missing = self.partitions.iter().map(|it| it.missing_offsets).sum();
+        (missing > 0).then(|| Note {
+            kind: "topic".to_owned(),
+            name: self.name.clone(),
+            reason: format!(
+                "the source has deleted {} that this cluster still has; only --recopy copies them again",
+                counted(missing, "old offset")
+            ),
+        })
     }
 
     /// An upper bound of the records to keep.
@@ -92,6 +108,7 @@ pub(super) fn plan(
 pub(super) fn await_settled(clusters: &mut Clusters, topics: &Replaced) -> Result<(), Failure> {
     let asked = partitions_of(topics).map(|(name, index)| (name, index, Query::at(Offset::ZERO)));
     let (mut open, mut noticed) = (Vec::from_iter(asked), Instant::now());
+    let started = Instant::now();
     poll_until_done(|| {
         let pages = read_pages(&mut clusters.old, &open)?;
         let unsettled = open.iter().zip(pages).filter(|it| !it.1.facts.is_settled);
@@ -100,6 +117,10 @@ pub(super) fn await_settled(clusters: &mut Clusters, topics: &Replaced) -> Resul
         let Some(((topic, index, _), page)) = open.first().zip(pages.first()) else {
             return Ok(ControlFlow::Break(()));
         };
+        if !page.facts.is_fenced && started.elapsed() >= FENCE_WAIT_MAX {
+            let reason = format!("{topic}-{index} at the source is not fenced");
+            return Err(Failure::run(reason));
+        }
         if noticed.elapsed() >= NOTICE_INTERVAL {
             noticed = Instant::now();
             let cause = match page.facts.has_open_transaction {

@@ -59,6 +59,10 @@ impl Fingerprint {
         self.producer.0
     }
 
+    pub(super) fn has_time_of(&self, other: &Self) -> bool {
+        self.max_timestamp == other.max_timestamp
+    }
+
     pub(super) fn attributes(&self) -> Attributes {
         Attributes(self.attributes)
     }

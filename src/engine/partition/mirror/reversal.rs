@@ -30,6 +30,8 @@ pub struct Query {
     pub until: Offset,
     /// Asks for [`Page::tier`], and says whether its manifest is to be stored.
     pub lowers_tier: Option<bool>,
+    /// Asks for [`Page::uncommitted_from`].
+    pub finds_transactions: bool,
 }
 
 impl Query {
@@ -39,6 +41,7 @@ impl Query {
             from: offset,
             until: offset,
             lowers_tier: None,
+            finds_transactions: false,
         }
     }
 }
@@ -52,7 +55,10 @@ pub struct LogFacts {
     /// No batch from here on is older than the last promotion.
     pub era_start: Offset,
     pub compacted_below: Offset,
+    /// Compaction has dropped no tombstone or marker from here on.
+    pub dropped_below: Offset,
     pub has_open_transaction: bool,
+    pub is_fenced: bool,
     /// Whether the log is fenced, and its records can no longer change in this leader epoch.
     pub is_settled: bool,
 }
@@ -100,7 +106,7 @@ pub struct Terms {
     pub is_compacted: bool,
     /// Whether the promotion is longer ago than `delete.retention.ms`.
     pub have_tombstones_expired: bool,
-    /// Whether all records are kept and the log is copied anew, if it cannot go on in place.
+    /// Whether all records are kept and the log is copied anew, if it cannot go on in place or lacks old records.
     pub recopies: bool,
     /// Whether the plan is to be carried out, so that a lowered tier's manifest must be stored.
     pub is_final: bool,
@@ -114,11 +120,13 @@ pub enum Unproved {
     #[error("none of its batches is found in this cluster")]
     NoSharedBatch,
     #[error(
-        "its compaction has used records from offset {0} on that this cluster lacks, so it may have dropped values that are current here"
+        "its compaction has used records from offset {0} on that are not found in this cluster, so it may have dropped values that are current here"
     )]
     Compacted(Offset),
     #[error("this cluster may have dropped tombstones from offset {0} on, which it would miss")]
     Tombstones(Offset),
+    #[error("this cluster has deleted the ends of transactions that may be open at offset {0}")]
+    Transactions(Offset),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -128,6 +136,12 @@ pub struct Plan {
     pub change: PartitionCut,
     /// Whether the source has compacted records that the mirror has yet to copy.
     pub is_source_compacted: bool,
+    /// How many of the source's oldest offsets the mirror will lack, because the old primary has deleted them.
+    pub missing_offsets: u64,
+    /// The end of the former copy.
+    copied_end: Offset,
+    /// Whether the mirror would skip deleted markers, and could not replace them with aborts.
+    skips_markers: bool,
     kept_from: Offset,
     /// The first offsets of the transactions that end beyond the shared records. The source may abort them.
     open: BTreeMap<ProducerId, Offset>,
@@ -143,6 +157,11 @@ impl Plan {
     /// Whether a committed record must be kept before the cut.
     pub fn keeps(&self, offset: Offset, producer: ProducerId) -> bool {
         offset >= self.kept_from || self.open.get(&producer).is_some_and(|it| offset >= *it)
+    }
+
+    /// Whether the source may have had some of the records to keep, so that a replay would repeat them.
+    pub fn may_keep_copied(&self) -> bool {
+        self.kept_from < self.copied_end
     }
 
     /// The offset from which the mirror copies.
@@ -162,9 +181,10 @@ pub async fn plan<L: Logs>(logs: &mut L, terms: Terms) -> Result<Result<Plan, Un
         theirs,
         limit: sealed_at.min(ours.end).min(theirs.era_start),
     };
-    match planner.prove().await? {
-        Err(_) if terms.recopies => planner.copy_anew().await.map(Ok),
-        planned => Ok(planned),
+    let planned = planner.prove().await?;
+    match terms.recopies && !planned.as_ref().is_ok_and(|it| it.missing_offsets == 0) {
+        true => planner.copy_anew().await.map(Ok),
+        false => Ok(planned),
     }
 }
 
@@ -195,6 +215,9 @@ impl<L: Logs> Planner<'_, L> {
             (Some(end), _) => self.cut_at(end).await?,
         };
         let end = plan.resumes_at();
+        if plan.skips_markers && !flaw!(DeletedMarkersIgnored) {
+            return Ok(Err(Unproved::Transactions(end)));
+        }
         if let Some(cut) = plan
             .change
             .cut
@@ -204,11 +227,12 @@ impl<L: Logs> Planner<'_, L> {
         }
         plan.is_source_compacted = terms.is_compacted && theirs.compacted_below > end;
         if (plan.is_source_compacted && terms.have_tombstones_expired)
-            || (terms.is_compacted && theirs.start > end)
+            || (terms.is_compacted && theirs.start.max(theirs.dropped_below) > end)
         {
             return Ok(Err(Unproved::Tombstones(end)));
         }
         plan.change.kept_below = Some(theirs.start).filter(|it| ours.start < end.min(*it));
+        plan.missing_offsets = u64::try_from(ours.start.min(end).0 - theirs.start.0).unwrap_or(0);
         Ok(Ok(plan))
     }
 
@@ -225,8 +249,10 @@ impl<L: Logs> Planner<'_, L> {
                     seal.is_some_and(|it| (it.end, it.last_crc) == (end, Some(ours.crc())));
                 let is_same = theirs.is_some_and(|it| match ours.match_with(it) {
                     BatchMatch::Same => true,
-                    // Without a producer's sequence numbers, only the offsets would be compared.
-                    BatchMatch::Compacted => ours.producer_id() != ProducerId::NONE,
+                    // Equal offsets alone prove nothing.
+                    BatchMatch::Compacted => {
+                        ours.producer_id() != ProducerId::NONE || ours.has_time_of(it)
+                    }
                     BatchMatch::Different => false,
                 });
                 is_followed = end > limit || !(is_sealed || is_same);
@@ -252,6 +278,9 @@ impl<L: Logs> Planner<'_, L> {
                 kept_below: None,
             },
             is_source_compacted: false,
+            missing_offsets: 0,
+            copied_end: self.limit,
+            skips_markers: false,
             kept_from: self.ours.end,
             open: BTreeMap::new(),
         }
@@ -282,13 +311,20 @@ impl<L: Logs> Planner<'_, L> {
         let stable_end = plan.kept_range().start;
         plan.change.tier = self.lowered_tier(stable_end).await?;
         let end = (plan.change.tier).map_or(shared_end, |it| it.state.end.offset);
+        let mut has_marker = false;
         // An object cannot be shortened, so its shared records are copied again. The source must still have them.
         self.walk(end.max(self.ours.start)..shared_end, |ours, theirs| {
+            has_marker |= ours.attributes().is_control();
             if theirs != Some(ours) {
                 plan.kept_from = plan.kept_from.min(ours.base_offset);
             }
         })
         .await?;
+        // A mirror that skips deleted offsets aborts its open transactions in them. If they are too few for the markers,
+        // it deletes all its records.
+        let skipped = self.theirs.start.0 - end.0;
+        let open = plan.open.values().filter(|it| **it < end).count() as i64;
+        plan.skips_markers = self.ours.start < end && skipped > 0 && (has_marker || skipped < open);
         plan.kept_from = plan.kept_from.max(self.ours.start);
         plan.change.cut = Some(Cut {
             end,
@@ -304,7 +340,11 @@ impl<L: Logs> Planner<'_, L> {
         &mut self,
         end: Offset,
     ) -> Result<BTreeMap<ProducerId, Offset>, L::Error> {
-        let (_, theirs) = self.logs.read(Query::at(end)).await?;
+        let query = Query {
+            finds_transactions: true,
+            ..Query::at(end)
+        };
+        let (_, theirs) = self.logs.read(query).await?;
         let sealed = self.terms.seal.and_then(|it| it.aborted_from);
         let from = (sealed.into_iter().chain(theirs.uncommitted_from)).fold(end, Offset::min);
         let (start, mut open) = (self.ours.start, BTreeMap::new());

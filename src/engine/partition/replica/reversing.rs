@@ -12,7 +12,7 @@ use super::divergence::Divergence;
 use super::role_state::RoleState;
 use crate::partition::PartitionError;
 use crate::partition::mirror::reversal::LogFacts;
-use ringmain_base::{LeaderEpoch, Offset, TimestampMs};
+use ringmain_base::{LeaderEpoch, Offset, PartitionKey, TimestampMs};
 use ringmain_cluster::MetadataImage;
 use ringmain_cluster::links::Phase;
 use ringmain_cluster::links::reversal::{Cut, era_of};
@@ -22,13 +22,19 @@ use ringmain_io::disk::Disk;
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::partition) struct LinkState {
     /// `None` unless the topic is fenced or a mirror.
-    phase: Option<Phase>,
+    pub(super) phase: Option<Phase>,
     kept_below: Offset,
     /// The cut that the log still needs.
     cut: Option<Cut>,
 }
 
 impl LinkState {
+    pub fn follow(&mut self, image: &MetadataImage, key: PartitionKey) {
+        let mirror = image.links().unpromoted(key.topic_id);
+        self.phase = mirror.map(|it| it.phase);
+        self.kept_below = mirror.map_or(Offset::ZERO, |it| it.kept_below(key.partition));
+    }
+
     pub fn is_unpromoted(&self) -> bool {
         self.phase.is_some()
     }
@@ -47,16 +53,6 @@ impl LinkState {
 impl<D: Disk> Partition<D> {
     pub(in crate::partition) fn link_state(&self) -> LinkState {
         self.replication.state.borrow().link
-    }
-
-    /// A fence holds even while the replica has no role.
-    pub(super) fn follow_link(&self, image: &MetadataImage) {
-        let (key, state) = (self.key(), &mut *self.replication.state.borrow_mut());
-        if image.version() >= state.image_version {
-            let mirror = image.links().unpromoted(key.topic_id);
-            state.link.phase = mirror.map(|it| it.phase);
-            state.link.kept_below = mirror.map_or(Offset::ZERO, |it| it.kept_below(key.partition));
-        }
     }
 
     /// The offset from which retention deletes nothing, if there is one. A mirror's log start follows its source's.
@@ -125,6 +121,14 @@ impl<D: Disk> Partition<D> {
         Ok(())
     }
 
+    /// The metadata has only the last cut. A replica that was down through two reversals learns of the first one when
+    /// it diverges from its leader, and a truncation would not bring back what its compaction has dropped.
+    pub(super) fn may_have_compacted_beyond_missed_cut(&self) -> bool {
+        era_of(self.leader_epoch()) - era_of(self.end().epoch) > 2
+            && self.log.gaps_below() > self.log_start()
+            && !flaw!(MissedCutIgnored)
+    }
+
     /// Describes a leader's log for a reversal.
     pub(crate) fn log_facts(&self) -> Result<LogFacts, PartitionError> {
         self.check_writable()?;
@@ -139,7 +143,9 @@ impl<D: Disk> Partition<D> {
             end,
             era_start: own.map_or(end, |it| it.1),
             compacted_below: self.log.gaps_below(),
+            dropped_below: self.log.dropped_below(),
             has_open_transaction,
+            is_fenced: self.link_state().is_frozen(),
             is_settled: self.link_state().is_frozen()
                 && end == self.log_end()
                 && !has_open_transaction
@@ -147,7 +153,7 @@ impl<D: Disk> Partition<D> {
         })
     }
 
-    /// The first offset of the transactions that span `offset` and are not committed.
+    /// The first offset of the transactions that span `offset` and are not committed, from the local log.
     pub(crate) fn uncommitted_from(&self, offset: Offset) -> Option<Offset> {
         let replayed = self.replayed.borrow();
         let transactions = replayed.producers.transactions();

@@ -106,7 +106,10 @@ impl<D: Disk> Partition<D> {
         now: Duration,
     ) -> bool {
         let key = self.key();
-        self.follow_link(image);
+        if self.leader_epoch() == LeaderEpoch::UNKNOWN {
+            // A fence holds even before the replica has a role.
+            self.replication.state.borrow_mut().link.follow(image, key);
+        }
         let registration = image
             .registration(node)
             .filter(|it| it.incarnation == incarnation || flaw!(RoleFromSavedImage));
@@ -140,6 +143,7 @@ impl<D: Disk> Partition<D> {
             return false;
         }
         replication.image_version = image.version();
+        replication.link.follow(image, key);
         replication.integrity.is_suspended = image
             .replica_states(key)
             .is_some_and(|it| it.awaits_rebuild(node))

@@ -10,7 +10,7 @@ use crate::partition::replication::{
 };
 use ringmain_base::{LeaderEpoch, NodeId, Offset};
 use ringmain_cluster::MetadataImage;
-use ringmain_cluster::links::PROMOTED_EPOCH;
+use ringmain_cluster::links::reversal::is_copied_in;
 use ringmain_cluster::reports::LogEnd;
 use ringmain_io::disk::{Disk, Extent};
 
@@ -131,7 +131,7 @@ impl<D: Disk> Partition<D> {
     fn producers_at(&self, start: LogEnd) -> Option<Vec<u8>> {
         let replayed = self.replayed.borrow();
         // The sequence numbers of another cluster's producers must not be remembered.
-        if replayed.was_mirror && start.epoch < PROMOTED_EPOCH {
+        if is_copied_in(start.epoch, replayed.was_mirror) {
             return None;
         }
         let producers = replayed.producers.remembered_below(start.offset);

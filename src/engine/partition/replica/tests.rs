@@ -427,6 +427,8 @@ fn a_mirror_ends_the_transactions_of_a_gap_only_once_their_records_are_deleted()
             world.append(&partition, entry).unwrap();
         }
         partition.replayed.borrow_mut().was_mirror = true;
+        let copying = ringmain_cluster::links::Phase::Copying;
+        partition.replication.state.borrow_mut().link.phase = Some(copying);
         let skip = || {
             let append = MirrorAppend {
                 leader_epoch: LeaderEpoch(0),

@@ -339,6 +339,14 @@ impl Hosted {
             true => replica.leading_from().0,
             false => replica.log_end(),
         };
+        // The same holds for state from before a reversal, above the records that both clusters shared.
+        let image = shard.image();
+        let mirror = image.links().mirror(self.key.topic_id);
+        let cutover = mirror.and_then(|it| it.cutover());
+        let cut = cutover
+            .filter(|cutover| (stored.fence).is_some_and(|it| it.leader_epoch < cutover.epoch))
+            .and_then(|it| it.cuts.get(&self.key.partition));
+        let log_end = cut.map_or(log_end, |it| it.shared_end.min(log_end));
         *self.state.borrow_mut() = Some(Leased::new(
             fence,
             &stored,

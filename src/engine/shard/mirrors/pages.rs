@@ -6,9 +6,11 @@ use std::time::Duration;
 use super::MirrorPort;
 use crate::partition::PartitionError;
 use crate::partition::mirror::reversal::{Page, Query};
+use crate::partition::state::Isolation;
 use crate::shard::calls::{Lane, PartitionCall, Replies};
 use crate::shard::core::Shard;
 use crate::shard::messages::PartitionKey;
+use ringmain_base::Offset;
 use ringmain_base::time::monotonic_now;
 use ringmain_io::executor;
 
@@ -42,6 +44,13 @@ impl Shard {
             uncommitted_from: partition.uncommitted_from(query.from),
             tier: None,
         };
+        if query.finds_transactions && partition.is_remote(query.from) {
+            let read = || self.read_remote(&partition, query.from, 1, Isolation::Committed);
+            let aborted = await_load(query.from, read).await?.aborted;
+            let firsts = aborted.iter().flatten().map(|it| it.first_offset);
+            let firsts = firsts.filter(|it| *it < query.from);
+            page.uncommitted_from = firsts.chain(page.uncommitted_from).min();
+        }
         if let Some(stores) = query.lowers_tier {
             let tiering = self.tiering().map(Rc::as_ref);
             let lowered = partition.lowered_tier(tiering, query.from, stores).await;
@@ -55,17 +64,26 @@ impl Shard {
             true => 1,
             false => READ_BYTES,
         };
-        let deadline = monotonic_now() + LOAD_WAIT_MAX;
-        while monotonic_now() < deadline {
-            if let Some(batches) = self.read_batches(key, from, bytes_max).await? {
-                page.add(&batches, query.until);
-                return Ok(page);
-            }
-            executor::sleep(LOAD_POLL_INTERVAL).await;
-        }
-        let reason = format!("the object store has not returned offset {from}");
-        Err(PageError::Tier(reason))
+        let batches = await_load(from, || self.read_batches(key, from, bytes_max)).await?;
+        page.add(&batches, query.until);
+        Ok(page)
     }
+}
+
+/// Repeats `read` until the object store has returned the batches at `offset`.
+async fn await_load<T, F: Future<Output = Result<Option<T>, PartitionError>>>(
+    offset: Offset,
+    read: impl Fn() -> F,
+) -> Result<T, PageError> {
+    let deadline = monotonic_now() + LOAD_WAIT_MAX;
+    while monotonic_now() < deadline {
+        if let Some(loaded) = read().await? {
+            return Ok(loaded);
+        }
+        executor::sleep(LOAD_POLL_INTERVAL).await;
+    }
+    let reason = format!("the object store has not returned offset {offset}");
+    Err(PageError::Tier(reason))
 }
 
 #[derive(Clone)]

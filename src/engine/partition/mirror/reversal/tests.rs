@@ -17,6 +17,7 @@ struct Log {
     text: String,
     era_start: i64,
     compacted_below: i64,
+    dropped_below: i64,
     uncommitted_from: Option<Offset>,
     /// The ends of its objects.
     objects: Vec<i64>,
@@ -27,6 +28,7 @@ fn log(text: &str) -> Log {
         text: text.to_owned(),
         era_start: text.len() as i64,
         compacted_below: 0,
+        dropped_below: 0,
         uncommitted_from: None,
         objects: Vec::new(),
     }
@@ -71,7 +73,9 @@ impl Log {
                 end: Offset(self.text.len() as i64),
                 era_start: Offset(self.era_start),
                 compacted_below: Offset(self.compacted_below),
+                dropped_below: Offset(self.dropped_below),
                 has_open_transaction: false,
+                is_fenced: true,
                 is_settled: true,
             },
             batches: Vec::new(),
@@ -269,6 +273,15 @@ fn an_object_that_spans_the_cut_is_copied_again_or_kept() {
 }
 
 #[test]
+fn a_commit_that_neither_the_lowered_tier_nor_the_source_has_is_refused() {
+    let mut pair = Pair::new("aBC!ef", "aBC!e", "----ex");
+    pair.ours.objects = vec![2, 6];
+    assert_eq!(pair.outcome(), Err(Unproved::Transactions(Offset(2))));
+    pair.terms.recopies = true;
+    assert_eq!(pair.outcome(), goes_on(0, "aBCef"));
+}
+
+#[test]
 fn the_number_of_reads_does_not_grow_with_the_shared_records() {
     let reads = [10, 10_000].map(|count| {
         let shared = "a".repeat(count);
@@ -277,4 +290,21 @@ fn the_number_of_reads_does_not_grow_with_the_shared_records() {
         pair.reads
     });
     assert_eq!(reads, [4, 4]);
+}
+
+#[test]
+fn a_dropped_tombstone_is_refused_whatever_the_retention_is_now() {
+    let mut pair = Pair::new("abc", "abc", "abc y").compacted(0, 4);
+    pair.theirs.dropped_below = 4;
+    assert_eq!(pair.outcome(), Err(Unproved::Tombstones(Offset(3))));
+}
+
+#[test]
+fn old_records_that_only_the_source_has_are_counted_or_copied() {
+    let mut pair = Pair::new("--cd", "abc", "abcx");
+    let plan = pair.plan().unwrap();
+    assert_eq!((plan.missing_offsets, plan.may_keep_copied()), (2, false));
+    pair.terms.recopies = true;
+    assert_eq!(pair.outcome(), goes_on(0, "cd"));
+    assert!(pair.plan().unwrap().may_keep_copied());
 }

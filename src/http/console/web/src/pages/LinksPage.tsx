@@ -13,7 +13,13 @@ import { Name, TopicName } from "../ui/Text";
 
 /** One cause often holds for all partitions. */
 const ROWS_MAX = 50;
-const TONES: Record<LinkStage, Tone> = { fenced: "warning", copying: "accent", draining: "warning", sealed: "warning", promoted: "good" };
+const TONES: Record<LinkStage, Tone> = {
+  fenced: "warning",
+  copying: "accent",
+  draining: "warning",
+  sealed: "warning",
+  promoted: "good",
+};
 
 const Stage = ({ stage, isIncomplete }: { stage: LinkStage; isIncomplete: boolean }) => (
   <Badge tone={isIncomplete ? "warning" : TONES[stage]}>{stage}</Badge>
