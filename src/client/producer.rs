@@ -189,14 +189,25 @@ impl Producer {
         topic: &TopicInfo,
         options: ProducerOptions,
     ) -> Result<Self, ClientError> {
-        let message_bytes_max = message_bytes_max(cluster.home(), &topic.name);
         let producer = match options.acks {
             -1 => cluster.with_retries(|cluster| new_producer_id(cluster.home()))?,
             _ => (ProducerId::NONE, ProducerEpoch::NONE),
         };
+        Self::resume(cluster, topic, options, producer, &|_| 0)
+    }
+
+    /// Like [`Self::start`], for a given producer that has already written `written(partition)` records.
+    pub fn resume(
+        mut cluster: Cluster,
+        topic: &TopicInfo,
+        options: ProducerOptions,
+        producer: (ProducerId, ProducerEpoch),
+        written: &dyn Fn(i32) -> i64,
+    ) -> Result<Self, ClientError> {
+        let message_bytes_max = message_bytes_max(cluster.home(), &topic.name);
         let queue = |partition: i32| Queue {
             partition,
-            next_sequence: 0,
+            next_sequence: i32::try_from(written(partition).rem_euclid(1 << 31)).unwrap_or(0),
             full: VecDeque::new(),
             open: None,
             acknowledged: 0,

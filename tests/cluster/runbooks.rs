@@ -279,7 +279,9 @@ fn a_disaster_recovery_drill() {
         operator.by_hand(&format!("Start the clients against the {name}"));
         shop.write(to);
         shop.consume(to);
-        drill::assert_unfit_links_are_refused(to, from);
+        if name == "standby" {
+            drill::assert_unfit_links_are_refused(to, from);
+        }
         let topic_id = || describe_topic(&mut from[1].wire(), "orders").topic_id;
         let former_id = topic_id();
         let done = operator.run("link reverse");

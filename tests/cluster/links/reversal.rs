@@ -18,7 +18,8 @@ use super::start_single;
 use crate::clients::{self, Deliveries};
 use crate::harness::background::Background;
 use crate::harness::{Cluster, TIMEOUT, wait_equal, wait_until};
-use crate::support::calls::{LATEST, code};
+use crate::support::batch::Batch;
+use crate::support::calls::{self, LATEST, code};
 
 const REVERSE: &str = "link reverse l --yes";
 /// They take more requests than the command sends before a quota stops it.
@@ -59,12 +60,15 @@ fn each_acknowledged_record_is_in_the_topic_or_kept_once_after_kills_at_each_ste
     let kept = kept.as_str().unwrap();
     kill_while_records_are_kept((&mut primary, &standby), &open, kept);
     assert!(primary.offset(kept, LATEST) < uncopied.len() as i64);
+    let late = next_batch(&primary, kept);
     kill_after_the_cut(&primary, &standby);
     let done = &standby.json(REVERSE)["topics"][0];
     assert_eq!(done["kept_in"], kept);
     assert_eq!(done["uncopied_records"], uncopied.len());
     assert_eq!(standby.json("link status"), json!({"links": []}));
 
+    // A request of a killed command may wait in a node's socket for as long as a throttle lasts.
+    calls::produce(&mut primary.leader(kept).wire(), kept, 0, late.build());
     assert_eq!(primary.offset(kept, LATEST), uncopied.len() as i64);
     assert_eq!(read_kept(&primary, kept), uncopied);
     let end = standby.offset("t", LATEST);
@@ -138,6 +142,13 @@ fn kill_after_the_cut(primary: &Cluster, standby: &Cluster) {
     command.signal(libc::SIGKILL);
     assert_eq!(command.exit_code(), None);
     assert_eq!(standby.json("link status l")["state"], "promoted");
+}
+
+/// A batch that continues the sequence of the topic's last producer.
+fn next_batch(primary: &Cluster, topic: &str) -> Batch {
+    let last = primary.batches(topic).pop().unwrap();
+    let sequence = last.base_sequence + last.last_offset_delta + 1;
+    Batch::of(&["late"]).producer(last.producer_id, last.producer_epoch, sequence)
 }
 
 /// The status of `t` in the new link, or null.
