@@ -284,8 +284,8 @@ fn a_disaster_recovery_drill() {
         }
         let topic_id = || describe_topic(&mut from[1].wire(), "orders").topic_id;
         let former_id = topic_id();
-        let done = operator.run("link reverse");
-        assert!(done.contains("no records that this cluster lacks"));
+        operator.run("link reverse");
+        assert!(!from.run("topic list").contains("uncopied"));
         assert_eq!(topic_id(), former_id);
         assert_eq!(to.json("link status"), json!({"links": []}));
         assert_eq!(from.json("link status dr")["state"], "copying");
