@@ -32,10 +32,13 @@ impl World {
             records.extend(read.into_iter().filter(|record| record.offset >= next));
             next = end;
         }
-        let history = self.history(replica.key());
+        let mut history = self.history(replica.key());
         for record in &records {
             assert_eq!(
-                history.appended.get(&(record.epoch, record.offset)),
+                history
+                    .at(record.epoch)
+                    .appended
+                    .get(&(record.epoch, record.offset)),
                 Some(record),
                 "node {node} has a record that no leader wrote"
             );
@@ -189,9 +192,11 @@ impl World {
             );
             if history.cleanup == Cleanup::Compact {
                 let committed = history.committed.iter().map(|(record, _)| record);
+                // The ledger does not know which transactions a link has aborted.
+                let counts = |it: &&Record| history.source.is_none() || !history.is_aborted(it);
                 assert_eq!(
-                    self.last_values(records.iter()),
-                    self.last_values(committed),
+                    self.last_values(records.iter().filter(counts)),
+                    self.last_values(committed.filter(counts)),
                     "replicas disagree on a key: node {node}"
                 );
             }

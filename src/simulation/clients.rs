@@ -45,12 +45,19 @@ impl Load {
     }
 
     pub fn start(world: &Rc<World>) -> Rc<Self> {
+        let load = Self::without_groups(world);
+        if world.plan.has_coordinators() {
+            load.start_members();
+        }
+        load
+    }
+
+    pub fn without_groups(world: &Rc<World>) -> Rc<Self> {
         let load = Self::new(world);
         world.clients.spawn(Rc::clone(&load).follow_topics());
         world.clients.spawn(Rc::clone(&load).use_all_partitions());
         if world.plan.has_coordinators() {
             load.start_transactional_producers();
-            load.start_members();
         }
         load
     }

@@ -83,8 +83,8 @@ impl Consumer {
 
     /// A rebuilt epoch file may end an epoch early.
     fn may_see_truncation(&self) -> bool {
-        let world = &self.client.world;
-        world.may_lose_records() || world.history(self.key).may_misplace_epochs()
+        let (world, history) = (&self.client.world, self.client.world.history(self.key));
+        world.may_lose_records() || history.may_misplace_epochs() || history.is_after_cut()
     }
 
     /// Asks each new leader where the epoch of the position ends, and goes back there if the log was truncated.
@@ -151,6 +151,13 @@ impl Consumer {
         for partition in response.responses.iter().flat_map(|it| &it.partitions) {
             (records, self.position) = world.check_fetched((node, key), from, partition)?;
             world.check_none_skipped(key, from..self.position, &records);
+            let is_after_cut = world.history(key).is_after_cut();
+            if let Some(first) = records.first().filter(|it| it.offset == from)
+                && is_after_cut
+                && self.epoch != LeaderEpoch::UNKNOWN
+            {
+                world.check_resumed_after_loss(key, first, self.epoch);
+            }
             if self.position > from {
                 let last = records
                     .last()

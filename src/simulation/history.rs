@@ -7,20 +7,22 @@ use std::rc::Rc;
 
 use super::broker::Replica;
 use super::ledger::Ledger;
-use super::mirroring::Source;
+use super::mirroring::eras::Era;
+use super::mirroring::source::Source;
 use super::plan::Cleanup;
 use super::records::{Batch, Content, NO_PRODUCER, Record};
 use super::world::World;
 use ringmain_base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, ProducerSession};
-use ringmain_cluster::links::PROMOTED_EPOCH;
+use ringmain_cluster::links::reversal::is_copied_in;
 use ringmain_cluster::reports::{Incarnation, LogEnd};
 use ringmain_protocol::marker::EndMarker;
 use ringmain_storage::log_manager::PartitionKey;
 
 pub struct History {
     pub cleanup: Cleanup,
-    /// Set for a mirror, which has gaps, and whose producers below [`PROMOTED_EPOCH`] belong to this source.
+    /// Set for a mirror, which has gaps, and whose producers belong to this source until the promotion.
     pub source: Option<Rc<RefCell<Source>>>,
+    pub era: Era,
     /// Whether the epoch file of any replica was damaged.
     pub has_damaged_epochs: bool,
     pub leaders: BTreeMap<LeaderEpoch, Incarnation>,
@@ -68,6 +70,7 @@ impl History {
         Self {
             cleanup,
             source: None,
+            era: Era::default(),
             has_damaged_epochs: false,
             leaders: BTreeMap::new(),
             appended: BTreeMap::new(),
@@ -85,6 +88,19 @@ impl History {
         }
     }
 
+    /// The history that a cut at `end` begins.
+    pub fn below(&self, end: Offset) -> Self {
+        Self {
+            has_damaged_epochs: self.has_damaged_epochs,
+            committed: self.committed[..end.0 as usize].to_vec(),
+            log_start: self.log_start.min(end),
+            gaps_below: self.gaps_below.min(end),
+            expired: self.expired.clone(),
+            not_stored: self.not_stored.clone(),
+            ..Self::new(self.cleanup)
+        }
+    }
+
     pub fn appended(
         &mut self,
         epoch: LeaderEpoch,
@@ -93,7 +109,7 @@ impl History {
         contents: impl Iterator<Item = Content>,
     ) {
         for (offset, content) in (base.0..).map(Offset).zip(contents) {
-            let former = self.appended.insert(
+            let former = self.at(epoch).appended.insert(
                 (epoch, offset),
                 Record {
                     offset,
@@ -115,6 +131,7 @@ impl History {
             marker.producer,
             content,
         );
+        self.keep_batches(leader, leader.log_end().plus(-1));
     }
 
     /// A sole replica keeps its epoch across a restart. No other replica has seen the records that it lost in the
@@ -183,7 +200,7 @@ impl History {
             );
             self.check_may_be_stored(&record);
             self.committed.push((record, leader.leader_epoch()));
-            let is_own = self.source.is_none() || record.epoch >= PROMOTED_EPOCH;
+            let is_own = !is_copied_in(record.epoch, self.source.is_some());
             if is_own && record.producer != NO_PRODUCER && !self.has_expired(record.producer.id) {
                 self.check_producer(record, ledger);
             }
@@ -193,7 +210,8 @@ impl History {
     /// The application may then send the records again, so they would be duplicates.
     pub fn report_as_not_stored(&mut self, batch: &Batch) {
         self.not_stored.insert((batch.producer, batch.sequence));
-        (self.committed.iter()).for_each(|it| self.check_may_be_stored(&it.0));
+        let records = self.lineage().flat_map(|it| &it.committed);
+        records.for_each(|it| self.check_may_be_stored(&it.0));
     }
 
     fn check_may_be_stored(&self, record: &Record) {
@@ -221,13 +239,13 @@ impl History {
                         offset: record.offset,
                     },
                 );
+                let is_resumed = last.is_none() && self.has_written_before_cut(id);
                 let expected = last
                     .filter(|last| last.epoch >= epoch)
                     .map_or((epoch, 0), |last| (last.epoch, last.sequence + 1));
-                assert_eq!(
-                    (epoch, sequence),
-                    expected,
-                    "an idempotent write is repeated, lost or out of order: {record:?}"
+                assert!(
+                    (epoch, sequence) == expected || is_resumed,
+                    "an idempotent write is repeated, lost or out of order: {record:?} is not {expected:?}"
                 );
                 if let Some(transaction) = transaction {
                     assert_eq!(

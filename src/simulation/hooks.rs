@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::broker::{Broker, Replica};
-use super::mirroring::MirrorEnd;
+use super::mirroring::eras::MirrorEnd;
 use super::records::{Record, decode};
 use super::share_members::LOADED;
 use ringmain_base::{Offset, PartitionKey, ShardId};
@@ -106,7 +106,8 @@ impl Hooks for SimHooks {
             sweep_delay: Duration::from_millis(world.pick(&[0, 500])),
             backoff_max: Duration::from_millis(400),
             range_bytes: world.pick(&[1, 400, 10_000]),
-            cache_bytes: world.pick(&[1_000, 100_000]),
+            cache_bytes: (world.plan.tier_cache_bytes)
+                .unwrap_or_else(|| world.pick(&[1_000, 100_000])),
         };
     }
 
@@ -194,9 +195,12 @@ impl Hooks for SimHooks {
                 return count("retry recognized");
             }
             ReplicaEvent::Produced(produced) => {
-                let (epoch, records) = (replica.unwrap().leader_epoch(), self.producing.take());
+                let (leader, records) = (replica.unwrap(), self.producing.take());
                 let (base, contents) = (produced.base_offset, records.iter().map(|it| it.content));
-                return (world.history(key)).appended(epoch, base, records[0].producer, contents);
+                let (epoch, mut history) = (leader.leader_epoch(), world.history(key));
+                history.check_unfenced(epoch);
+                history.appended(epoch, base, records[0].producer, contents);
+                return history.keep_batches(&leader, base);
             }
             ReplicaEvent::Fetched(outcome) => {
                 let Some(replica) = replica else { return };
@@ -233,6 +237,16 @@ impl Hooks for SimHooks {
             ReplicaEvent::Unassigned => {
                 broker.unassigned.borrow_mut().insert(key);
                 count("replica dropped");
+            }
+            // It may have compacted with records that the cut has removed.
+            ReplicaEvent::Rebuilding
+                if replica.as_ref().is_some_and(|it| {
+                    let history = world.history_of(it);
+                    let is_compacted = history.era.is_over && it.log().gaps_below() > Offset::ZERO;
+                    it.is_diverged() && (is_compacted || history.has_missed_cut(it))
+                }) =>
+            {
+                count("rebuild after a cut")
             }
             ReplicaEvent::Rebuilding => {
                 assert!(

@@ -82,7 +82,7 @@ impl World {
                 node,
                 format_args!("{} {observed:?}", replica.log().dir().display()),
             );
-            let mut history = self.history(key);
+            let mut history = self.history_of(replica);
             history.gaps_below = history.gaps_below.max(observed.gaps_below);
             if replica.is_leader() {
                 if self.was_single_replica(broker, key, observed.epoch) {
@@ -105,7 +105,7 @@ impl World {
                     "a leader lacks the tier end: node {node}, {observed:?}"
                 );
             }
-            if self.plan.allows_unclean_election {
+            if self.plan.allows_unclean_election || history.has_missed_cut(replica) {
                 continue;
             }
             if replica.is_leader() {
@@ -117,14 +117,16 @@ impl World {
                 history.matches(replica, end) || history.has_misplaced_epoch(replica, end),
                 "replicas disagree below the high watermark: node {node}, {observed:?}"
             );
-            let start_max = if matches!(history.cleanup, Cleanup::Delete | Cleanup::Internal) {
+            let deletes = matches!(history.cleanup, Cleanup::Delete | Cleanup::Internal);
+            let start_max = if deletes || history.source.is_some() {
                 history.log_start
             } else {
                 Offset::ZERO
             };
             let tier_end = self.last_image_with(key).tier(key).map(|it| it.end.offset);
             assert!(
-                observed.start <= start_max.max(tier_end.unwrap_or_default()),
+                observed.start <= start_max.max(tier_end.unwrap_or_default())
+                    || history.era.is_over,
                 "records are deleted that nobody gave up: node {node}, {observed:?}"
             );
             drop(history);
@@ -150,7 +152,7 @@ impl World {
         }
         let key = leader.key();
         let known = self.history(key).committed_end();
-        self.follow_leader(&mut self.history(key), node, leader);
+        self.follow_leader(&mut self.history_of(leader), node, leader);
         if leader.high_watermark() > known {
             self.trace.count(node, "commit during shutdown");
             self.check_electable(key);
@@ -219,7 +221,8 @@ impl World {
                     image.eligible_leaders(key)
                 ),
             );
-            self.check_tier(&former, image, key);
+            let is_cut = self.follow_cut(image, key);
+            self.check_tier(former.tier(key).filter(|_| !is_cut), image, key);
             self.count_reassignment(node, &former, key);
             if let Some(change) = change_between(&former, image, key) {
                 self.trace.count(node, change);
@@ -232,6 +235,10 @@ impl World {
     fn check_electable(&self, key: PartitionKey) {
         let (image, history) = (self.image(), self.history(key));
         let end = history.committed_end();
+        // After a cut below its local records, a replica gets its log from the object store.
+        if history.is_after_cut() && image.tier(key).is_some_and(|it| it.end.offset >= end) {
+            return;
+        }
         let in_sync = partition_in(&image, key)
             .into_iter()
             .flat_map(|it| it.isr.iter().copied());
@@ -291,6 +298,13 @@ impl World {
             return;
         }
         for (offset, content) in (base.0..).map(Offset).zip(contents) {
+            let has_it = |it: &History| {
+                it.committed_at(offset)
+                    .is_some_and(|it| it.content == content)
+            };
+            if self.history(key).lineage().any(has_it) {
+                continue;
+            }
             let committed = self.history(key).committed_at(offset).map(|it| it.content);
             // The flush of a move may have committed it. The replica's successor must have it.
             if committed.is_none() && !has_stayed {
@@ -320,8 +334,10 @@ impl World {
         if self.plan.allows_unclean_election {
             return;
         }
-        let history = self.history(key);
+        let newest = self.history(key);
         for record in records {
+            let has_it = |it: &&History| it.committed_at(record.offset) == Some(*record);
+            let history = newest.lineage().find(has_it).unwrap_or(&newest);
             assert_eq!(
                 Some(*record),
                 history.committed_at(record.offset),
@@ -332,6 +348,7 @@ impl World {
                 ..
             } = record.content
                 && !history.has_expired(record.producer.id)
+                && !newest.is_overruled(transaction)
             {
                 let covers = |it: &AbortedTransaction| {
                     it.producer_id == record.producer.id
@@ -395,13 +412,14 @@ impl World {
         offsets: Range<Offset>,
         records: &[Record],
     ) {
-        let is_dense = matches!(self.history(key).cleanup, Cleanup::Never | Cleanup::Delete);
+        let history = self.history(key);
+        let is_dense = matches!(history.cleanup, Cleanup::Never | Cleanup::Delete);
+        let is_complete = |history: &History| {
+            let all = (offsets.start.0..offsets.end.0).map(Offset);
+            (all.filter(|it| !history.is_gap(*it))).eq(records.iter().map(|it| it.offset))
+        };
         assert!(
-            !is_dense
-                || records
-                    .iter()
-                    .map(|it| it.offset.0)
-                    .eq(offsets.start.0..offsets.end.0),
+            !is_dense || history.lineage().any(is_complete),
             "a consumer skips records in {offsets:?}"
         );
     }

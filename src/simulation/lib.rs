@@ -8,7 +8,7 @@
 //! | [`wire`], [`requests`], [`producer`], [`consumer`], [`transacting`], [`members`], [`share_members`], [`clients`] | clients, and their load |
 //! | [`faults`], [`machine_faults`], [`damage`], [`moves`], [`reassigning`], [`topics`] | what goes wrong, and what operators do |
 //! | [`records`], [`history`], [`ledger`], [`invariants`], [`waiting`], [`warnings`], [`audit`] | what was written, committed and promised, and the checks against it |
-//! | [`seeds`], [`script`], [`scenarios`], `*_scenarios`, [`lost_epochs`], [`mirroring`] | the tests |
+//! | [`seeds`], [`script`], [`scenarios`], `*_scenarios`, [`lost_epochs`], [`mirroring`], [`mirroring::reversing`] | the tests |
 //!
 //! `docs/testing.md` lists what is not simulated.
 // A follower's future nests all layers down to the disk.
@@ -52,6 +52,7 @@ mod records;
 mod repair_scenarios;
 mod requests;
 mod restore_scenarios;
+mod reversal_scenarios;
 mod salvage_scenarios;
 mod scenarios;
 mod scheduler;

@@ -1,194 +1,74 @@
 //! A cluster link from a scripted source, driven as `links` drives it, under the random faults and in a few scenarios.
+//! [`reversing`] turns an ordinary topic into such a mirror.
+
+pub mod eras;
+pub mod reversing;
+pub mod source;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-
-use super::broker::{Broker, Replica};
+use super::broker::Broker;
 use super::faults::Injector;
-use super::history::History;
 use super::plan::{Cleanup, Plan, Topic};
-use super::records::{Batch, Content, NO_PRODUCER, Record, decode};
+use super::records::{Batch, Content, Record};
 use super::requests::{Acks, Request};
 use super::script::assert_caught;
 use super::seeds::isolated;
 use super::world::{CLIENTS, Cluster, World};
 use ringmain_base::seeds::seed_range;
 use ringmain_base::testing::sized;
-use ringmain_base::{
-    LeaderEpoch, NodeId, Offset, ProducerId, ProducerSession, TimestampMs, TopicId,
-};
+use ringmain_base::{NodeId, TimestampMs, TopicId};
 use ringmain_cluster::control;
 use ringmain_cluster::controller::links::LinkCommand;
 use ringmain_cluster::controller::links::following::{SourceTopic, SourceTopics};
+use ringmain_cluster::links::reversal::era_of;
 use ringmain_cluster::links::{Mirror, Phase, Stop};
 use ringmain_cluster::plane::Event;
 use ringmain_engine::partition::flaws::Flaw;
 use ringmain_engine::partition::mirror::drain::{Drain, Ends};
-use ringmain_engine::partition::mirror::{Cursor, MirrorRules, Refusal, SourceRead};
+use ringmain_engine::partition::mirror::{Cursor, MirrorRules, Refusal};
 use ringmain_engine::shard::mirrors::MirrorPort;
-use ringmain_protocol::batch::{Attributes, Compression, assign, write_crc};
-use ringmain_protocol::marker::{EndMarker, TransactionResult};
+use ringmain_protocol::marker::TransactionResult;
 use ringmain_storage::log_manager::PartitionKey;
+use source::{Source, session};
 
 /// A planned topic of this name is created by a cluster link.
 pub const MIRROR: &str = "mirror";
 /// The first two write transactions. Clients use the same ids after the promotion.
 const PRODUCERS: i64 = 4;
 
-#[derive(Default)]
-pub struct Source {
-    /// By last offset.
-    batches: BTreeMap<Offset, Bytes>,
-    records: BTreeMap<Offset, Record>,
-    start: Offset,
-    end: Offset,
-    leader_epoch: u64,
-    sequences: BTreeMap<ProducerId, i32>,
-    /// The offsets of each open transaction, and of all aborted ones.
-    open: BTreeMap<ProducerId, Vec<Offset>>,
-    aborted: Vec<Offset>,
-}
-
-fn session(id: i64) -> ProducerSession {
-    ProducerSession::first(ProducerId(id))
-}
-
-impl Source {
-    fn push(&mut self, mut bytes: BytesMut) {
-        assign(&mut bytes, self.end, LeaderEpoch(77));
-        let (records, end) = decode(bytes.clone().freeze());
-        self.records
-            .extend(records.into_iter().map(|it| (it.offset, it)));
-        self.batches.insert(end.plus(-1), bytes.freeze());
-        self.end = end;
-    }
-
-    fn write(&mut self, world: &World, id: i64) {
-        let (producer, count) = (session(id), 2 + world.below(2));
-        let sequence = self.sequences.entry(producer.id).or_default();
-        let batch = Batch {
-            producer,
-            sequence: std::mem::replace(sequence, *sequence + count as i32),
-            transaction: None,
-            created: None,
-            compression: Compression::None,
-            entries: (0..count)
-                .map(|key| (key, Some(world.below(1_000_000))))
-                .collect(),
-        };
-        let mut bytes = BytesMut::from(batch.encode(world.clock.timestamp()));
-        if id < 2 {
-            bytes[22] |= Attributes::TRANSACTIONAL as u8;
-            write_crc(&mut bytes);
-            let offsets = (0..count as i64).map(|it| self.end.plus(it));
-            self.open.entry(producer.id).or_default().extend(offsets);
-        }
-        self.push(bytes);
-    }
-
-    fn end_transaction(&mut self, id: i64, result: TransactionResult) {
-        if let Some(offsets) = self.open.remove(&ProducerId(id)) {
-            self.aborted.extend(
-                offsets
-                    .into_iter()
-                    .filter(|_| result == TransactionResult::Abort),
-            );
-            let marker = EndMarker {
-                producer: session(id),
-                result,
-                coordinator_epoch: 5,
-            };
-            self.push(marker.encode(TimestampMs(1)));
-        }
-    }
-
-    /// `None` is OFFSET_OUT_OF_RANGE. The last batch may be cut off.
-    fn read(&self, offset: Offset, bytes_max: usize, asked: TimestampMs) -> Option<SourceRead> {
-        let mut batches = BytesMut::new();
-        for (_, batch) in self.batches.range(offset..) {
-            let room = if batches.is_empty() {
-                usize::MAX
-            } else {
-                bytes_max.saturating_sub(batches.len())
-            };
-            batches.extend_from_slice(&batch[..batch.len().min(room)]);
-            if batch.len() > room {
-                break;
-            }
-        }
-        (self.start..=self.end)
-            .contains(&offset)
-            .then_some(SourceRead {
-                asked,
-                log_start: self.start,
-                high_watermark: self.end,
-                batches,
-            })
-    }
-}
-
-/// A mirror's log end, and the producers that have an open transaction there.
-#[derive(Default)]
-pub struct MirrorEnd(Offset, Vec<ProducerId>);
-
-impl MirrorEnd {
-    pub fn of(replica: &Replica) -> Self {
-        let producers = replica.active_producers().into_iter();
-        let open = producers.filter_map(|it| it.transaction_first_offset.map(|_| it.id));
-        Self(replica.log_end(), open.collect())
-    }
-}
-
-impl History {
-    /// Records the source's records, so that the audits compare each replica with them, or the markers of a seal.
-    pub fn appended_mirrored(&mut self, leader: &Replica, former: MirrorEnd, is_seal: bool) {
-        let source = self.source.clone().expect("a mirror");
-        let (source, MirrorEnd(from, open)) = (source.borrow(), former);
-        for (index, offset) in (from.0..leader.log_end().0).map(Offset).enumerate() {
-            let (producer, content) = match source.records.get(&offset) {
-                _ if is_seal => (
-                    session(open[index].0),
-                    Content::Marker(TransactionResult::Abort),
-                ),
-                Some(record) => (record.producer, record.content),
-                None => (NO_PRODUCER, Content::Internal(0)),
-            };
-            self.appended(
-                leader.leader_epoch(),
-                offset,
-                producer,
-                std::iter::once(content),
-            );
-        }
-    }
-}
-
 impl Broker {
-    fn change_link(self: &Rc<Self>, command: LinkCommand) {
-        let request = control::Request::Link("link".to_owned(), command, flume::bounded(1).0);
+    /// Each era has its own link, so that a late command has no effect on the next one.
+    fn change_link(self: &Rc<Self>, era: i32, command: LinkCommand) {
+        let request = control::Request::Link(format!("link-{era}"), command, flume::bounded(1).0);
         self.handle(Event::Request(request));
     }
 
     pub fn create_mirror(self: &Rc<Self>, replicas: usize) {
-        self.change_link(LinkCommand::Create {
-            spec: Box::default(),
-            source_cluster_id: "source".to_owned(),
-        });
-        self.change_link(LinkCommand::FollowTopics(SourceTopics {
-            cluster_id: "source".to_owned(),
-            topics: vec![SourceTopic {
-                name: MIRROR.to_owned(),
-                id: TopicId::ZERO,
-                partitions: 1,
-                replicas,
-                settings: BTreeMap::new(),
-            }],
-            now: self.world.clock.timestamp(),
-        }));
+        self.change_link(
+            0,
+            LinkCommand::Create {
+                spec: Box::default(),
+                source_cluster_id: "source".to_owned(),
+            },
+        );
+        self.change_link(
+            0,
+            LinkCommand::FollowTopics(SourceTopics {
+                cluster_id: "source".to_owned(),
+                topics: vec![SourceTopic {
+                    name: MIRROR.to_owned(),
+                    id: TopicId::ZERO,
+                    partitions: 1,
+                    replicas,
+                    settings: BTreeMap::new(),
+                }],
+                now: self.world.clock.timestamp(),
+            }),
+        );
     }
 }
 
@@ -197,9 +77,20 @@ struct Linked {
     world: Rc<World>,
     key: PartitionKey,
     source: Rc<RefCell<Source>>,
+    /// Of the leader epochs in which the link writes.
+    era: i32,
 }
 
 impl Linked {
+    fn new(world: &Rc<World>, key: PartitionKey, era: i32) -> Self {
+        Self {
+            world: Rc::clone(world),
+            key,
+            source: Rc::default(),
+            era,
+        }
+    }
+
     /// The source's log starts inside its second batch.
     fn start(seed: u64) -> (Cluster, Self) {
         let mut plan = Plan::random(seed);
@@ -214,11 +105,7 @@ impl Linked {
             replicas: (1..=3).map(NodeId).collect(),
         }];
         let cluster = Cluster::start(plan);
-        let this = Self {
-            world: Rc::clone(&cluster),
-            key: cluster.keys()[0],
-            source: Rc::default(),
-        };
+        let this = Self::new(&cluster, cluster.keys()[0], 0);
         cluster.history(this.key).source = Some(Rc::clone(&this.source));
         {
             let source = &mut this.source.borrow_mut();
@@ -241,10 +128,15 @@ impl Linked {
             .clone()
     }
 
+    /// Whether a later reversal has given the topic another source.
+    fn is_replaced(&self) -> bool {
+        era_of(self.world.partition(self.key).leader_epoch) > self.era + 1
+    }
+
     /// Gives each process its fetcher.
     async fn supervise(self) {
         let mut started = BTreeMap::new();
-        loop {
+        while !self.is_replaced() {
             for broker in self
                 .world
                 .plan
@@ -262,7 +154,8 @@ impl Linked {
 
     async fn copy(&self, broker: Rc<Broker>) {
         let (world, key, mut open) = (&self.world, self.key, None::<(Cursor, u64)>);
-        loop {
+        let is_compacted = world.history(key).cleanup == Cleanup::Compact;
+        while !self.is_replaced() {
             broker.process.sleep(5 + world.below(40)).await;
             if !broker.is_serving.get() {
                 continue;
@@ -271,15 +164,18 @@ impl Linked {
             if self.mirror().phase == Phase::Sealed
                 && let Some(Ok(seal)) = port.seal(vec![key]).await.pop()
             {
-                broker.change_link(LinkCommand::Sealed(vec![(key, seal)]));
+                broker.change_link(self.era, LinkCommand::Sealed(vec![(key, seal)]));
             }
             let rules = MirrorRules {
                 first_copy: self.mirror().skipping.first_copy_of(self.key.partition),
+                kept_below: self.mirror().kept_below(key.partition),
+                tombstone_retention_ms: is_compacted.then_some(i64::MAX),
                 ..MirrorRules::default()
             };
             let source_epoch = self.source.borrow().leader_epoch;
             let Some((mut cursor, known_epoch)) = open.take() else {
                 let position = port.positions(vec![key]).await.pop().and_then(Result::ok);
+                let position = position.filter(|it| era_of(it.leader_epoch) == self.era);
                 open = position.map(|it| (Cursor::new(it, &rules), source_epoch));
                 continue;
             };
@@ -303,7 +199,7 @@ impl Linked {
                 && let Some(Ok((_, high_watermark))) = port.ranges(vec![key]).await.pop()
                 && high_watermark >= ends_at
             {
-                broker.change_link(LinkCommand::EndFirstCopy(vec![key]));
+                broker.change_link(self.era, LinkCommand::EndFirstCopy(vec![key]));
             }
             match step {
                 Ok(None) => {}
@@ -317,7 +213,10 @@ impl Linked {
                     cursor.handle_appended(log_start);
                 }
                 Err(Refusal::Stop(stop)) => {
-                    broker.change_link(LinkCommand::Stopped(vec![(self.key, leader_epoch, stop)]));
+                    broker.change_link(
+                        self.era,
+                        LinkCommand::Stopped(vec![(self.key, leader_epoch, stop)]),
+                    );
                     continue;
                 }
                 Err(refusal) => panic!("{refusal}"),
@@ -328,7 +227,8 @@ impl Linked {
 
     fn command(&self, command: LinkCommand) {
         let node = NodeId(1 + self.world.below(self.world.plan.node_count as u64) as i32);
-        self.world.on_broker(node, 0, |it| it.change_link(command));
+        let era = self.era;
+        (self.world).on_broker(node, 0, move |it| it.change_link(era, command));
     }
 
     /// Writes at the source for a while, and then promotes or fails over.
@@ -343,7 +243,7 @@ impl Linked {
             );
             match world.below(20) {
                 0 => source.leader_epoch += 1,
-                1 => {
+                1 if world.history(self.key).cleanup == Cleanup::Delete => {
                     source.start = source
                         .start
                         .max(world.history(self.key).committed_end().plus(-40))
@@ -398,19 +298,22 @@ impl Linked {
         }
     }
 
+    fn check_seal(&self, is_failover: bool) {
+        let (end, source_end) = (self.mirror().seals[&0].end, self.source.borrow().end);
+        assert!(
+            is_failover || end == source_end,
+            "a promotion has lost offsets {end} to {source_end}"
+        );
+    }
+
     fn check_promoted(&self, is_failover: bool) {
         let (world, key) = (&self.world, self.key);
         world.run_until("the mirror is promoted", || self.mirror().is_promoted());
         world.run_until("the replicas converge", || {
             world.are_all_active() && world.has_converged(key)
         });
+        self.check_seal(is_failover);
         let source = self.source.borrow();
-        let end = self.mirror().seals[&0].end;
-        assert!(
-            is_failover || end == source.end,
-            "a promotion has lost offsets {end} to {}",
-            source.end
-        );
         for replica in world
             .partition(key)
             .replicas
@@ -444,8 +347,8 @@ impl Linked {
                         && (it.first_offset..it.last_offset).contains(&record.offset)
                 });
                 // A failover also aborts transactions whose commit it has not copied.
-                let is_expected = is_aborted == source.aborted.contains(&record.offset)
-                    || (is_aborted && is_failover);
+                let is_expected =
+                    is_aborted == source.is_aborted(record) || (is_aborted && is_failover);
                 assert!(
                     is_expected,
                     "a transaction's outcome has changed: {record:?}"

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -15,6 +16,7 @@ use super::wire::Client;
 use super::world::{CLIENTS, World};
 use ringmain_base::{NodeId, Offset};
 use ringmain_cluster::MetadataImage;
+use ringmain_cluster::image::tiers::TierState;
 use ringmain_config::tier::{Location, StoreConfig};
 use ringmain_engine::shard::tiering::TierLink;
 use ringmain_storage::log_manager::PartitionKey;
@@ -38,6 +40,11 @@ pub struct Objects {
     /// The node whose listings stall; the next field records whether one has.
     pub stalls_listings_of: Cell<Option<NodeId>>,
     pub has_stalled_listing: Cell<bool>,
+    /// The key whose reads stall; the next field records whether one has.
+    pub stalls_reads_of: RefCell<Option<String>>,
+    pub has_stalled_read: Cell<bool>,
+    /// Nodes that start meanwhile may only read, like those that find another writer.
+    pub is_read_only: Cell<bool>,
     /// When the last late request takes effect.
     pub last_effect_ms: Cell<u64>,
 }
@@ -80,11 +87,16 @@ impl SimStore {
 impl SimulatedStore for SimStore {
     fn get(&self, key: String, range: Option<Range<u64>>) -> Response<'_, Bytes> {
         Box::pin(async move {
+            let objects = &self.world.objects;
+            while objects.stalls_reads_of.borrow().as_ref() == Some(&key) {
+                objects.has_stalled_read.set(true);
+                self.process.sleep(20).await;
+            }
             let name = key.clone();
             let found =
                 self.request(move |world| world.objects.contents.borrow().get(&name).cloned());
             let found = found.await?;
-            if self.world.objects.denied.borrow().contains(&key) {
+            if objects.denied.borrow().contains(&key) {
                 self.world.trace.count(self.process.node, "denied read");
                 let reason = "403".to_owned();
                 return Err(StoreError::Denied { key, reason });
@@ -143,9 +155,12 @@ impl Broker {
             upload_bytes: 0,
             memory_bytes: u64::MAX,
         };
-        let bucket = Bucket::open(config, Default::default()).unwrap();
+        let bucket = Bucket::open(config, Arc::clone(&self.tier_metrics)).unwrap();
         bucket.guard().set(Permission {
-            access: Access::Delete,
+            access: match self.world.objects.is_read_only.get() {
+                true => Access::Read,
+                false => Access::Delete,
+            },
             ..Permission::default()
         });
         let control = self.control.handle.clone();
@@ -194,8 +209,7 @@ impl World {
     }
 
     /// Checks each new image: the tier only advances, and holds the committed records from its start to its end.
-    pub fn check_tier(&self, former: &MetadataImage, image: &MetadataImage, key: PartitionKey) {
-        let before = former.tier(key);
+    pub fn check_tier(&self, before: Option<TierState>, image: &MetadataImage, key: PartitionKey) {
         let Some(tier) = image.tier(key).filter(|it| Some(*it) != before) else {
             return;
         };
@@ -214,6 +228,7 @@ impl World {
             self.object(&place.meta_key(object));
             let (records, _) = decode(self.object(&place.log_key(object)));
             for record in records.into_iter().filter(|it| it.offset >= tier.start) {
+                next = history.skip_gaps(next);
                 let written = match self.plan.allows_unclean_election {
                     true => history.appended.get(&(record.epoch, next)).copied(),
                     false => history.committed_at(next),
@@ -222,7 +237,10 @@ impl World {
                 next = next.next();
             }
         }
-        assert_eq!(next, tier.end.offset, "the tier has a gap");
+        assert!(
+            (next..=history.skip_gaps(next)).contains(&tier.end.offset),
+            "the tier has a gap at {next}: {tier:?}"
+        );
     }
 
     /// Checks that, without faults and load, all garbage is deleted, and every replica can read and search the whole
@@ -267,7 +285,8 @@ impl Client {
             && start == replica().earliest_offset()
             && start < replica().log_start()
         {
-            assert_eq!(found, Ok(start), "a search misses remote records");
+            let first = world.history(key).skip_gaps(start);
+            assert_eq!(found, Ok(first), "a search misses remote records");
             world.trace.count(node, "remote search");
         }
     }

@@ -14,10 +14,11 @@ pub struct Plan {
     pub node_count: i32,
     /// Per node: 1 or 2.
     pub disk_count: u16,
-    /// Each startup chooses these three at random, unless a scenario needs a value.
+    /// Each startup chooses these four at random, unless a scenario needs a value.
     pub shard_count: Option<u16>,
     pub direct_bytes: Option<usize>,
     pub checkpoint_interval_ms: Option<u64>,
+    pub tier_cache_bytes: Option<usize>,
     /// Each begins with one partition.
     pub topics: Vec<Topic>,
     pub min_in_sync: usize,
@@ -42,6 +43,8 @@ pub struct Plan {
     pub topics_late_ms: u64,
     /// Applies to all topics that clients write to.
     pub is_tiered: bool,
+    /// Without it, only DeleteRecords moves the log start of a topic with [`Cleanup::Delete`].
+    pub has_retention: bool,
     /// Without it, nothing moves automatically.
     pub balancing: Option<BalancingPlan>,
 }
@@ -90,6 +93,7 @@ impl Plan {
             shard_count: None,
             direct_bytes: None,
             checkpoint_interval_ms: None,
+            tier_cache_bytes: None,
             topics: topics.collect(),
             min_in_sync: pick(random, &[1, 2, 2]),
             allows_unclean_election: random.percent(10),
@@ -104,6 +108,7 @@ impl Plan {
             topics_late_ms: pick(random, &[0, 0, 400, 1_000]),
             has_rack_selector: seed % 4 < 2,
             is_tiered: false,
+            has_retention: true,
             balancing: None,
         };
         if random.percent(50) {
@@ -156,8 +161,8 @@ impl Plan {
             } else {
                 0
             },
-            retention_ms: Some(4_000),
-            retention_bytes: Some(4_000),
+            retention_ms: self.has_retention.then_some(4_000),
+            retention_bytes: self.has_retention.then_some(4_000),
             flush_messages: self.flush_messages,
             ..config
         };

@@ -120,11 +120,17 @@ impl Producer {
         if responses.len() == IN_FLIGHT_MAX {
             world.trace.count(CLIENTS, "five batches in flight");
         }
+        let is_reversed = {
+            let (history, refusal) = (world.history(key), Err(ResponseError::PolicyViolation));
+            (history.is_reversible() && responses.contains(&refusal))
+                || history.has_written_before_cut(self.session.id)
+        };
         for (pending, response) in self.pending.iter_mut().zip(&responses) {
             // Also behind a failed batch: librdkafka would raise its epoch, and send a stored batch again.
             assert!(
                 response.err().is_none_or(|it| it.is_retriable())
                     || world.plan.allows_unclean_election
+                    || is_reversed
                     || world.history(key).has_expired(self.session.id),
                 "an idempotent producer gets the fatal error {response:?}: {:?}",
                 pending.batch

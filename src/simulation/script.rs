@@ -43,6 +43,7 @@ pub fn plan(replicas: i32, min_in_sync: usize, cleanup: Cleanup) -> Plan {
         shard_count: None,
         direct_bytes: None,
         checkpoint_interval_ms: None,
+        tier_cache_bytes: None,
         topics: vec![Topic {
             name: "t".to_owned(),
             cleanup,
@@ -61,6 +62,7 @@ pub fn plan(replicas: i32, min_in_sync: usize, cleanup: Cleanup) -> Plan {
         full_producer_state_percent: 0,
         topics_late_ms: 0,
         is_tiered: false,
+        has_retention: false,
         balancing: None,
     }
 }

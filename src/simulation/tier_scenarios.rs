@@ -8,15 +8,16 @@ use super::clients::Load;
 use super::faults::Injector;
 use super::plan::{Cleanup, Plan};
 use super::records::Batch;
+use super::requests::Request;
 use super::script::{Script, assert_caught, plan};
 use super::seeds::run_seeds;
 use super::world::{Cluster, World};
 use ringmain_base::testing::sized;
-use ringmain_base::{LeaderEpoch, NodeId, ProducerId};
+use ringmain_base::{LeaderEpoch, NodeId, Offset, ProducerId};
 use ringmain_engine::partition::flaws::Flaw;
 use ringmain_storage::partition_files::LEADER_EPOCH_CHECKPOINT;
 
-const FAULTS_MS: u64 = 10_000;
+pub const FAULTS_MS: u64 = 10_000;
 
 const EXPECTED_EVENTS: &[&str] = &[
     "lost store request",
@@ -53,7 +54,7 @@ fn run(seed: u64) -> Cluster {
     cluster
 }
 
-async fn disturb_store(world: Rc<World>) {
+pub async fn disturb_store(world: Rc<World>) {
     let (objects, end_ms) = (&world.objects, world.clock.now_ms() + FAULTS_MS);
     while world.clock.now_ms() < end_ms {
         objects.is_down.set(world.percent(10));
@@ -92,6 +93,23 @@ impl Script {
         self.run_until("the records are only remote", || {
             self.replica(1).log_start() > end
         });
+    }
+
+    /// What `tier status` reports for node 1.
+    fn tier_failure(&self) -> Option<String> {
+        self.broker(NodeId(1)).unwrap().tier_metrics.failure()
+    }
+
+    /// Starts a fetch of the first record from node 1, and holds back its read of `key` while `meanwhile` runs.
+    fn delay_read(&self, key: &str, meanwhile: impl FnOnce()) {
+        self.objects.stalls_reads_of.replace(Some(key.to_owned()));
+        self.run_until("the read has begun", || {
+            self.send_request(NodeId(1), self.key, Request::Consume(Offset::ZERO));
+            self.objects.has_stalled_read.take()
+        });
+        meanwhile();
+        self.objects.stalls_reads_of.take();
+        self.run_for(500);
     }
 
     fn finish_tiered(&self) {
@@ -357,4 +375,61 @@ fn a_lost_manifest_is_written_again_as_it_was() {
         );
     }
     script.finish_tiered();
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_late_read_of_a_manifest_that_was_rebuilt_or_replaced_is_no_failure() {
+    for is_read_only in [true, false] {
+        let script = start(1, false);
+        script.write_into_the_tier();
+        script.run_for(5_000);
+        script.finish_tiered();
+        script.stop_cleanly(NodeId(1));
+        let (objects, place) = (&script.objects, script.image().tier_place(script.key));
+        let committed = || script.image().tier(script.key).unwrap().manifest.unwrap();
+        let (lost, key) = (committed(), place.manifest_key(committed()));
+        objects.contents.borrow_mut().remove(&key);
+        objects.is_read_only.set(is_read_only);
+        // The rebuild begins with a listing.
+        objects.stalls_listings_of.set(Some(NodeId(1)));
+        script.start_node(NodeId(1));
+        script.run_until("the loss is reported", || script.tier_failure().is_some());
+        script.delay_read(&key, || {
+            assert!(script.tier_failure().unwrap().contains(&key));
+            objects.stalls_listings_of.set(None);
+            script.run_until("the manifest is rebuilt", || {
+                script.tier_failure().is_none() && (is_read_only || committed() > lost)
+            });
+        });
+        assert_eq!(script.tier_failure(), None, "read-only: {is_read_only}");
+    }
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_missing_object_is_a_failure_only_while_the_log_has_its_offsets() {
+    for is_expired in [true, false] {
+        let script = Script::start(Plan {
+            is_tiered: true,
+            ..plan(1, 1, Cleanup::Delete)
+        });
+        script.write_into_the_tier();
+        script.run_for(5_000);
+        let (objects, image) = (&script.objects, script.image());
+        let first = script.manifest(&image, script.key).unwrap().objects[0];
+        let key = image.tier_place(script.key).log_key(&first);
+        script.delay_read(&key, || {
+            if is_expired {
+                (script.send_and_wait(Request::DeleteRecords(first.end))).unwrap();
+                script.run_until("the object is deleted", || {
+                    !objects.contents.borrow().contains_key(&key)
+                });
+            } else {
+                objects.contents.borrow_mut().remove(&key);
+            }
+        });
+        let expected = (!is_expired).then(|| format!("the object {key} is missing"));
+        assert_eq!(script.tier_failure(), expected);
+    }
 }

@@ -71,6 +71,8 @@ pub struct Machine {
     pub is_restored: Cell<bool>,
     /// A machine with power but no process refuses connections.
     pub has_power: Cell<bool>,
+    /// The node does not start before this time.
+    pub down_until_ms: Cell<u64>,
     /// Replicas whose records were destroyed since the node last registered, so that the controller cannot know.
     pub destroyed: RefCell<BTreeSet<PartitionKey>>,
     /// The replicas with a bad batch, each until it is rebuilt.
@@ -113,6 +115,7 @@ impl Cluster {
             injected_faults: RefCell::default(),
             is_restored: Cell::new(false),
             has_power: Cell::new(true),
+            down_until_ms: Cell::new(0),
             destroyed: RefCell::default(),
             damaged: RefCell::default(),
             broker: RefCell::default(),
@@ -233,9 +236,10 @@ impl World {
         output.take().expect("it has ended")
     }
 
-    /// Does nothing if the node runs.
+    /// Does nothing if the node runs, or must stay down.
     pub fn start_node(self: &Rc<Self>, node: NodeId) {
-        if self.broker(node).is_none() {
+        let may_start = self.clock.now_ms() >= self.machine(node).down_until_ms.get();
+        if self.broker(node).is_none() && may_start {
             self.trace.count(node, "start");
             self.machine(node).has_power.set(true);
             self.machine(node)

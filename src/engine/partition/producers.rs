@@ -462,6 +462,16 @@ impl ProducerStates {
         Some(first_offset)
     }
 
+    /// Ends a transaction that has no records in this partition. Returns false if it has some, and so needs its marker.
+    pub(crate) fn end_without_marker(&mut self, id: ProducerId) -> bool {
+        let is_empty =
+            (self.producers.get(&id)).is_none_or(|it| it.transaction_first_offset.is_none());
+        if is_empty {
+            self.verifications.forget(id);
+        }
+        is_empty
+    }
+
     /// Records a stored batch without validating it, and returns whether it begins a transaction. Ignores batches that
     /// the state already covers, and batches without a producer id.
     pub(crate) fn apply(&mut self, batch: AppendedBatch, now: TimestampMs) -> bool {

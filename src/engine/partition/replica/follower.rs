@@ -385,6 +385,10 @@ impl<D: Disk> Partition<D> {
             .borrow()
             .epochs
             .end_offset_for(common.epoch, log_end);
+        if self.may_have_compacted_beyond_missed_cut() {
+            self.mark_diverged(Divergence::CompactedBeyondCut);
+            return Ok(());
+        }
         let cut = common.offset.min(own.end_offset);
         let (from, until) = (cut.max(self.log_start()), self.high_watermark());
         let may_lose_committed = self.replication.state.borrow().integrity.may_lose_committed;

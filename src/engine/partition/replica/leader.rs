@@ -142,6 +142,13 @@ impl<D: Disk> Partition<D> {
             return Ok(self.log_end());
         }
         self.replayed.borrow().producers.check_marker(marker)?;
+        // A reversal's plan relies on the end of a settled log.
+        if self.link_state().is_frozen()
+            && !flaw!(MarkersBehindFence)
+            && (self.replayed.borrow_mut().producers).end_without_marker(marker.producer.id)
+        {
+            return Ok(self.log_end());
+        }
         let records = marker.encode(now);
         let header = BatchHeader::parse(&records).map_err(RecordsError::from)?;
         let offset = self.place(records, Origin::Broker, &header, now, false, now)?;

@@ -105,10 +105,12 @@ impl Coordinators {
             Some(committed) => Box::pin(committed),
             None => {
                 let admission = self.replicas.admission_cell();
+                let former_end = partition.log_end();
                 let appended = partition.append_marker(marker, admission, TimestampMs::now());
-                let event = ReplicaEvent::MarkerAppended(marker);
-                let appended = appended.map(|_| self.replicas.observe(key, event));
-                Box::pin(std::future::ready(appended))
+                if partition.log_end() > former_end {
+                    (self.replicas).observe(key, ReplicaEvent::MarkerAppended(marker));
+                }
+                Box::pin(std::future::ready(appended.map(drop)))
             }
         };
         let wait = partition.commit_wait(
