@@ -12,7 +12,7 @@ use super::{Backlog, BacklogFile, CoreBacklog, MarkerId, Span};
 use crate::inventory::{self, InventoryEntry};
 use crate::log::scan::{Found, Scanner};
 use crate::names::{FileKind, file_name};
-use ringmain_base::limits::DISK_BLOCK_BYTES;
+use ringmain_base::limits::{BATCH_HEADER_BYTES, DISK_BLOCK_BYTES};
 use ringmain_base::{Offset, PartitionKey};
 use ringmain_io::disk::{Disk, DiskFile, OpenMode};
 
@@ -214,7 +214,8 @@ pub(crate) async fn has_hole<F: DiskFile>(
     Ok(false)
 }
 
-/// Writes are whole blocks, so the last block of a range may have been written with what follows it.
+/// Writes are whole blocks, so the last block of a range may have been written with what follows it. A block may also
+/// begin with batches that recovery has applied from the commit log, and lack the later ones.
 async fn may_end_in_hole<F: DiskFile>(file: &F, range: &Range<u64>) -> io::Result<bool> {
     if range.is_empty() {
         return Ok(false);
@@ -226,8 +227,11 @@ async fn may_end_in_hole<F: DiskFile>(file: &F, range: &Range<u64>) -> io::Resul
     let len = (range.end - start) as usize;
     let bytes = file.read_at(start, len).await?;
     let (first, last) = bytes.split_at(bytes.len().min((block - start % block) as usize));
-    let is_blank = |part: &[u8]| !part.is_empty() && part.iter().all(|byte| *byte == 0);
-    Ok(bytes.len() < len || is_blank(first) || is_blank(last))
+    let ends_blank = |part: &[u8]| {
+        let mut end = part.iter().rev().take(BATCH_HEADER_BYTES);
+        !part.is_empty() && end.all(|byte| *byte == 0)
+    };
+    Ok(bytes.len() < len || ends_blank(first) || ends_blank(last))
 }
 
 /// Whether the range consists of whole batches with the right CRCs.

@@ -651,8 +651,9 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }
         self.report.scanned_bytes += position - from;
         self.found_more |= position > from;
-        // Applied entries pad a file to whole blocks.
-        let is_padding = size_bytes - position < DISK_BLOCK_BYTES as u64;
+        // Applied entries pad a file to whole blocks. But a short run leaves the same zeros, and needs its place.
+        let is_padding =
+            size_bytes - position < DISK_BLOCK_BYTES as u64 && !self.may_lack_runs(segment.base);
         let is_whole = fault.is_none_or(|(_, is_blank)| is_blank && is_padding);
         if let Some(next) = next
             && next != expected

@@ -98,6 +98,15 @@ impl<D: Disk, S: DerivedState> Recovery<'_, D, S> {
         }
     }
 
+    /// Whether the segment may have runs that were not found, because its backlog marker or a backlog file is missing.
+    pub(super) fn may_lack_runs(&self, base: Offset) -> bool {
+        let mut missing = (self.missing.iter()).filter_map(|it| parse_marker_name(&name_of(it)));
+        let has_marker = self.folder.markers.iter().any(|it| it.0 == base);
+        missing.any(|it| it.0 == base)
+            || (has_marker && !self.backlogs.contains_key(&base))
+            || (self.core.backlog.node()).is_some_and(|it| !it.matches_inventory())
+    }
+
     /// Returns the files listed in [`INCOMPLETE`] that are still missing. A marker is not needed once its segment is back
     /// with the bytes of its runs, and so is not among `missing_markers`.
     async fn awaited_files(

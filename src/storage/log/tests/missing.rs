@@ -338,6 +338,69 @@ fn a_new_folder_that_is_missing_with_the_backlog_is_not_restored_from_the_commit
     assert_eq!(live(&disk, async |node| ends(node)), Ok(expected));
 }
 
+/// Returns a disk on which a closed segment of partition 0 ends in its only run, and is not covered by a checkpoint.
+/// Also returns the size of that run.
+fn killed_after_one_run(batches_before: usize) -> (SimDisk, Vec<Offset>, u64) {
+    let disk = SimDisk::new(1);
+    disk.set_piece_bytes(Some(PIECE_BYTES));
+    let lived = live(&disk, async |node| {
+        let held = &node.partitions[0];
+        let append = async || {
+            let end = held.append().unwrap();
+            held.log().wait_durable(end).await.unwrap();
+            wait_until_idle(&disk).await;
+        };
+        let run_bytes = || node.storage(0).backlog.deferred_bytes.get();
+        held.set_segment_bytes(100_000);
+        for _ in 0..batches_before {
+            append().await;
+        }
+        node.force_overload(true);
+        node.tick();
+        while run_bytes() == 0 {
+            append().await;
+        }
+        node.force_overload(false);
+        held.log().begin_roll(TimestampMs(1_000));
+        append().await;
+        (ends(node), run_bytes())
+    });
+    let (ends, run_bytes) = lived.unwrap();
+    (disk.kill(1), ends, run_bytes)
+}
+
+/// The zeros in place of a run that is shorter than a block look like the padding before a missing segment.
+#[test]
+fn a_short_run_at_the_end_of_a_closed_segment_keeps_its_place_while_it_is_missing() {
+    let mut has_short_run = false;
+    for batches_before in [1, 8, 16] {
+        let (whole, expected, run_bytes) = killed_after_one_run(batches_before);
+        has_short_run |= run_bytes < ringmain_base::limits::DISK_BLOCK_BYTES as u64;
+        let [backlog, inventory] = ["/data/backlog", "/data/inventory"].map(Path::new);
+        let marker = &*last_file(&whole, Path::new("/data/t-0"), "backlog");
+        let logs = entries(&whole, backlog).unwrap();
+        let logs: Vec<_> = logs.iter().map(PathBuf::as_path).collect();
+        for paths in [
+            vec![marker],
+            logs.clone(),
+            [&logs[..], &[marker]].concat(),
+            vec![backlog, inventory],
+        ] {
+            let row = format!("{batches_before} batches, a run of {run_bytes} bytes, {paths:?}");
+            let disk = whole.kill(2);
+            let files: Vec<_> = paths.iter().map(|it| take(&disk, it)).collect();
+            for _ in 0..2 {
+                assert_eq!(serve(&disk, &expected), Ok(vec![1, 2]), "{row}");
+            }
+            for (path, files) in paths.iter().zip(&files) {
+                put_back(&disk, path, files);
+            }
+            assert_eq!(serve(&disk, &expected), Ok(PARTITIONS.to_vec()), "{row}");
+        }
+    }
+    assert!(has_short_run);
+}
+
 #[test]
 fn the_entries_of_an_offline_partition_outlast_the_replacement_of_its_folder() {
     let (disk, expected) = written(Ending::KilledAfterOverload);
