@@ -35,6 +35,7 @@ use ringmain_io::sim::{self, end_process};
 use ringmain_io::sim_disk::SimDisk;
 use ringmain_io::socket::BoundListener;
 use ringmain_observability::ShardMetrics;
+use ringmain_observability::tier::TierMetrics;
 use ringmain_placement::log_dirs::LogDirs;
 use ringmain_security::node::NodeSecurity;
 
@@ -50,6 +51,7 @@ pub struct Broker {
     pub disks: Vec<SimDisk>,
     pub config: Arc<BrokerConfig>,
     pub security: Arc<NodeSecurity>,
+    pub tier_metrics: Arc<TierMetrics>,
     pub dirs: OnceCell<Arc<LogDirs>>,
     /// Whether the second disk was absent at startup.
     pub lacks_disk: bool,
@@ -107,6 +109,7 @@ impl Broker {
             process: Process::new(&world.clock, node),
             disks,
             security: Arc::new(NodeSecurity::load(&config).unwrap()),
+            tier_metrics: Arc::default(),
             dirs: OnceCell::new(),
             has_started_full: Cell::new(false),
             lacks_disk: world.machine(node).is_second_disk_unmounted.get(),

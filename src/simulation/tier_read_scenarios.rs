@@ -94,6 +94,14 @@ impl CacheHost for Source {
 
     /// Consumers poll.
     fn wake_fetches(&self, _: PartitionKey) {}
+
+    fn needs_manifest(&self, _: PartitionKey, _: Stamp) -> bool {
+        true
+    }
+
+    fn needs_object(&self, _: PartitionKey, _: Stamp) -> bool {
+        true
+    }
 }
 
 impl Store for Source {

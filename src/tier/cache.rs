@@ -39,6 +39,10 @@ pub trait CacheHost: 'static {
     fn store(&self) -> &Self::Store;
     /// Makes the partition's fetches repeat their lookups, as after a load.
     fn wake_fetches(&self, key: PartitionKey);
+    /// Whether this is the partition's committed manifest, and its replica on this core has neither read nor rebuilt it.
+    fn needs_manifest(&self, key: PartitionKey, stamp: Stamp) -> bool;
+    /// Whether the partition's replica on this core still has offsets in this object.
+    fn needs_object(&self, key: PartitionKey, stamp: Stamp) -> bool;
 }
 
 /// `Ok(None)` while the entry is being loaded.
@@ -253,6 +257,9 @@ impl<H: CacheHost> Cache<H> {
             let load = load();
             let result = host.store().get(load.key, load.range, load.decode).await;
             let has_failed = result.is_err();
+            if let Err(error) = &result {
+                dismiss_if_unneeded(&*host, id, error);
+            }
             let result = result.map(|(value, bytes)| (Arc::new(value) as Value, bytes));
             pool.complete(id, result, state, monotonic_now());
             wake();
@@ -263,6 +270,18 @@ impl<H: CacheHost> Cache<H> {
             }
         })
         .detach();
+    }
+}
+
+/// A load can end after its manifest was rebuilt or replaced, or after its object has expired. The node must not report
+/// such a failure.
+fn dismiss_if_unneeded(host: &impl CacheHost, (key, stamp, item): Id, error: &StoreError) {
+    let is_needed = || match item {
+        Item::Manifest => host.needs_manifest(key, stamp),
+        Item::Meta | Item::Batches(..) => host.needs_object(key, stamp),
+    };
+    if !matches!(error, StoreError::Unavailable(_)) && !is_needed() {
+        host.store().dismiss(error);
     }
 }
 

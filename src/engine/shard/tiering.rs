@@ -27,6 +27,7 @@ use ringmain_storage::log::Expiry;
 use ringmain_tier::bucket::{Bucket, ShardStore};
 use ringmain_tier::cache::CacheHost;
 use ringmain_tier::catalog::{self, Progress, SavedOffsets, SavedTier};
+use ringmain_tier::keys::Stamp;
 use ringmain_tier::rotation::Rotation;
 use ringmain_tier::store::StoreError;
 use ringmain_tier::writers::Access;
@@ -107,6 +108,14 @@ impl CacheHost for ShardHost {
 
     fn wake_fetches(&self, key: PartitionKey) {
         self.partitions.notify_consumers(key);
+    }
+
+    fn needs_manifest(&self, key: PartitionKey, stamp: Stamp) -> bool {
+        (self.partitions.get(key)).is_ok_and(|it| it.needs_manifest(stamp))
+    }
+
+    fn needs_object(&self, key: PartitionKey, stamp: Stamp) -> bool {
+        (self.partitions.get(key)).is_ok_and(|it| it.needs_object(stamp))
     }
 }
 

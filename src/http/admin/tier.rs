@@ -134,7 +134,7 @@ pub(crate) async fn verify(
         match store.get_manifest(&place, stamp).await {
             Ok(manifest) => break manifest,
             Err(error @ StoreError::Unavailable(_)) => return Err(error.into()),
-            Err(_) if committed() != Some(stamp) => {}
+            Err(error) if committed() != Some(stamp) => store.dismiss(&error),
             Err(error) => {
                 verified.problems.push(error.to_string());
                 return Ok(verified);
@@ -159,7 +159,10 @@ pub(crate) async fn verify(
             Ok(()) => {}
             Err(error @ StoreError::Unavailable(_)) => return Err(error.into()),
             // Retention has deleted the object in the meantime.
-            Err(_) if image().tier(key).is_none_or(|it| it.start >= object.end) => continue,
+            Err(error) if image().tier(key).is_none_or(|it| it.start >= object.end) => {
+                store.dismiss(&error);
+                continue;
+            }
             Err(error) => {
                 let (first, last) = (object.base, object.end.plus(-1));
                 verified

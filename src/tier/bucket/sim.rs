@@ -11,6 +11,7 @@ use super::Bucket;
 use super::upload::BucketUpload;
 use crate::store::{Listed, Store, StoreError, Upload, optional};
 use crate::writers::Access;
+use ringmain_observability::tier::Operation;
 
 pub type Response<'a, T> = Pin<Box<dyn Future<Output = Result<T, StoreError>> + 'a>>;
 
@@ -72,7 +73,12 @@ impl Store for AnyStore {
         match &self.simulated {
             None => self.bucket.get(key, range, decode).await,
             Some(store) => {
-                Ok(decode(store.get(key, range).await?).expect("nothing damages objects"))
+                let bytes = store.get(key, range).await.inspect_err(|error| {
+                    if matches!(error, StoreError::Missing(_)) {
+                        (self.metrics()).count_failure(Operation::Get, error.to_string(), false);
+                    }
+                });
+                Ok(decode(bytes?).expect("nothing damages objects"))
             }
         }
     }
@@ -84,7 +90,10 @@ impl Store for AnyStore {
     ) -> Result<Option<T>, StoreError> {
         match &self.simulated {
             None => self.bucket.get_optional(key, decode).await,
-            Some(_) => optional(self.get(key, None, decode).await),
+            Some(store) => {
+                let bytes = optional(store.get(key, None).await)?;
+                Ok(bytes.map(|it| decode(it).expect("nothing damages objects")))
+            }
         }
     }
 

@@ -318,6 +318,21 @@ impl<D: Disk> Partition<D> {
         self.with_tiered(|it| it.manifest.clone())?
     }
 
+    /// Whether `stamp` is that of the image's manifest, which this replica has neither read nor rebuilt.
+    pub(crate) fn needs_manifest(&self, stamp: Stamp) -> bool {
+        self.tier().and_then(|it| it.manifest) == Some(stamp)
+            && self.known_manifest().is_none_or(|it| it.stamp != stamp)
+    }
+
+    /// Whether the object with this stamp has offsets from the log start on.
+    pub(crate) fn needs_object(&self, stamp: Stamp) -> bool {
+        let Some((tier, manifest)) = self.tier().zip(self.known_manifest()) else {
+            return false;
+        };
+        let objects = manifest.objects_from(tier.start);
+        objects.iter().any(|it| it.stamp == stamp)
+    }
+
     pub(super) fn cache_manifest(&self, manifest: &Arc<Manifest>) {
         let (stamp, known) = (manifest.stamp, self.known_manifest().map(|it| it.stamp));
         // A manifest from before a reversal reaches beyond the tier end.
