@@ -90,6 +90,14 @@ fn init(cluster: &Cluster, has_own_epoch: bool) -> Option<TransactionalProducer>
     })
 }
 
+/// With a flaw, the response does not show that the coordinator's followers know of the producer.
+fn init_on_all_replicas(cluster: &Cluster) -> TransactionalProducer {
+    let producer = init(cluster, false).expect("the coordinator answers");
+    let key = cluster.key_of(TRANSACTIONS_TOPIC);
+    cluster.run_until("the replicas converge", || cluster.has_converged(key));
+    producer
+}
+
 /// Returns the producer if it has committed a transaction.
 fn commit(cluster: &Cluster, mut producer: TransactionalProducer) -> Option<TransactionalProducer> {
     cluster.block_on(CLIENTS, async move {
@@ -101,7 +109,7 @@ fn commit(cluster: &Cluster, mut producer: TransactionalProducer) -> Option<Tran
 
 fn take_over_a_transactional_id() {
     let cluster = start(1);
-    let first = init(&cluster, false).expect("the coordinator answers");
+    let first = init_on_all_replicas(&cluster);
     lose_leader(&cluster, TRANSACTIONS_TOPIC, || drop(init(&cluster, false)));
     cluster.check_convergence();
     let first = commit(&cluster, first).expect("the takeover was lost");
@@ -260,7 +268,7 @@ fn an_assignment_is_sent_only_when_its_generation_is_committed() {
 
 fn lose_an_epoch_with_its_coordinator() {
     let cluster = start(1);
-    init(&cluster, false).expect("the coordinator answers");
+    init_on_all_replicas(&cluster);
     lose_leader(&cluster, TRANSACTIONS_TOPIC, || drop(init(&cluster, false)));
     cluster.check_convergence();
     init(&cluster, false).expect("the new coordinator answers");
