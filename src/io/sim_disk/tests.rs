@@ -17,6 +17,12 @@ fn after_crash(disk: &SimDisk, seed: u64) -> Option<Vec<u8>> {
     run(disk.read_file(Path::new("/a"))).unwrap().ok()
 }
 
+/// The same after a power loss that keeps only what was flushed.
+fn flushed(disk: &SimDisk) -> Option<Vec<u8>> {
+    disk.lose_all_unflushed();
+    after_crash(disk, 0)
+}
+
 #[test]
 fn flushed_bytes_survive_and_unflushed_sectors_may_be_lost_one_by_one() {
     let disk = SimDisk::new(1);
@@ -150,7 +156,7 @@ fn a_flush_that_lies_keeps_nothing() {
     run(disk.write_file(Path::new("/a"), b"text"))
         .unwrap()
         .unwrap();
-    assert!((0..50).any(|seed| after_crash(&disk, seed).unwrap().is_empty()));
+    assert_eq!(flushed(&disk), Some(Vec::new()));
 }
 
 #[test]
@@ -235,7 +241,7 @@ fn a_flush_that_fails_makes_nothing_durable() {
         assert!(file.sync_data().await.is_err());
     })
     .unwrap();
-    assert!((0..50).any(|seed| after_crash(&disk, seed).unwrap().is_empty()));
+    assert_eq!(flushed(&disk), Some(Vec::new()));
 }
 
 #[test]
@@ -252,7 +258,7 @@ fn a_kill_loses_nothing_that_was_complete() {
         assert_eq!(contents(&after), Some(vec![1; 4096]), "seed {seed}");
     }
     // What no flush covers may still be lost by a power loss later.
-    assert!((0..50).any(|seed| after_crash(&disk.kill(0), seed) != Some(vec![1; 4096])));
+    assert_eq!(flushed(&disk.kill(0)), None);
 }
 
 #[test]
@@ -273,7 +279,7 @@ fn a_write_reported_complete_too_early_is_not_covered_by_the_next_flush() {
     };
     let is_whole = |disk: &SimDisk, seed| after_crash(disk, seed) == Some(vec![1; 4096]);
     assert!((0..50).all(|seed| is_whole(&written(false), seed)));
-    assert!(!(0..50).all(|seed| is_whole(&written(true), seed)));
+    assert_eq!(flushed(&written(true)), Some(Vec::new()));
 }
 
 #[test]
