@@ -107,10 +107,20 @@ fn slow_fsyncs_of_large_batches_spread_a_node() {
         return skip::unsupported(&skip::current_test(), "it needs strace");
     }
     let home = temp_dir();
-    let settings = [WINDOW, ("ringmain.io.backend", "epoll")];
+    let settings = [
+        WINDOW,
+        ("ringmain.io.backend", "epoll"),
+        // Copying batches of the default size can saturate the core, which is another reason to spread.
+        ("ringmain.direct.bytes", "4096"),
+    ];
     let mut application = Application::start_with(1, 8, &settings, |cluster| {
         let (node, script) = (&mut cluster[1], home.path().join("slow"));
-        let strace = "strace -D -f -qq --seccomp-bpf -o/dev/null --trace=fdatasync --inject=fdatasync:delay_enter=20ms";
+        // A request's fsyncs outlast the three probes that decide, so the last of them finds the core waiting.
+        let mut strace = "strace -D -f -qq --seccomp-bpf -o/dev/null --trace=fdatasync --inject=fdatasync:delay_enter=80ms".to_owned();
+        for partition in 0..PARTITIONS {
+            let segment = node.data_dir.join(format!("t-{partition}/{:020}.log", 0));
+            strace += &format!(" -P '{}'", segment.display());
+        }
         fs::write(
             &script,
             format!("#!/bin/sh\nexec {strace} '{}' \"$@\"\n", node.binary),
@@ -120,7 +130,7 @@ fn slow_fsyncs_of_large_batches_spread_a_node() {
         node.binary = script.display().to_string();
     });
     application.run_until(|it| it.runs_on(1));
-    application.value_bytes = 140_000;
+    application.value_bytes = 4096;
     application.run_until(|it| cores_in_use(it) > 1);
     let log = application.cluster[1].log();
     let (before, _) = log.rsplit_once(" % of its disk capacity").expect(&log);
