@@ -44,8 +44,8 @@ use ringmain_io::disk::{Disk, DiskFile};
 use ringmain_storage::commit::format::Entry;
 use ringmain_storage::log::Expiry;
 use ringmain_storage::{
-    AbortedTransaction, Compacted, CompactionRules, CoreStorage, Log, LogConfig, LogEvents,
-    LogIdentity, PartitionCheckpoint, Retention,
+    Compacted, CompactionRules, CoreStorage, Log, LogConfig, LogEvents, LogIdentity,
+    PartitionCheckpoint, Retention,
 };
 
 use commit::CommitTarget;
@@ -153,7 +153,7 @@ impl<D: Disk> Partition<D> {
     }
 
     #[cfg(any(test, feature = "testing"))]
-    pub fn aborted_transactions(&self) -> Vec<AbortedTransaction> {
+    pub fn aborted_transactions(&self) -> Vec<ringmain_storage::AbortedTransaction> {
         self.replayed
             .borrow()
             .producers
