@@ -292,10 +292,8 @@ fn old_records_stay_if_the_standby_has_deleted_a_part_of_its_aborts() {
     );
 }
 
-/// The object with the marker is dropped, and the standby cannot supply it again.
-#[test]
-#[ignore = "gate"]
-fn a_transaction_that_spans_the_lowered_tier_end_is_not_lost() {
+/// A transaction spans several objects, and the cut drops the one with its marker. Returns the offset after the marker.
+fn fence_after_an_uploaded_commit() -> (OldPrimary, Offset) {
     let old = OldPrimary::start(Plan {
         is_tiered: true,
         tier_cache_bytes: Some(100_000),
@@ -310,7 +308,26 @@ fn a_transaction_that_spans_the_lowered_tier_end_is_not_lost() {
         (old.image().tier(old.key)).is_some_and(|it| it.end.offset > copied)
     });
     old.fence(copied);
+    // The controller refuses a plan from before the end of a running upload.
+    old.run_for(1_000);
+    (old, copied)
+}
+
+#[test]
+#[ignore = "gate"]
+fn a_transaction_that_spans_the_lowered_tier_end_is_not_lost() {
+    let (old, copied) = fence_after_an_uploaded_commit();
     old.reversal.delete_at_standby(copied);
     old.cut(old.plan(true).unwrap());
     old.finish();
+}
+
+/// The replicas' local logs begin at different offsets.
+#[test]
+#[ignore = "gate"]
+fn a_transaction_that_spans_the_lowered_tier_end_does_not_hang_after_a_failover() {
+    let (old, _) = fence_after_an_uploaded_commit();
+    old.cut(old.plan(false).unwrap());
+    old.run(async |it| it.fail_over_at_once().await);
+    old.check_convergence();
 }

@@ -389,6 +389,21 @@ impl Reversal {
         self.linked.check_seal(is_failover);
     }
 
+    /// The link never copies.
+    pub async fn fail_over_at_once(&self) {
+        let (world, _) = self.place();
+        while self.linked.mirror().phase == Phase::Copying {
+            self.linked.command(LinkCommand::Promote {
+                topics: Vec::new(),
+                is_failover: true,
+                keeps_local_offsets: false,
+            });
+            world.clients.sleep(500).await;
+        }
+        world.clients.spawn(self.linked.clone().supervise());
+        self.promote(0, true).await;
+    }
+
     /// The faults and the load must have ended, and the topic must be promoted.
     pub fn check_nothing_lost(&self) {
         let (world, key) = self.place();

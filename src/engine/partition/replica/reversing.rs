@@ -104,8 +104,9 @@ impl<D: Disk> Partition<D> {
         let is_here = !self.replication.has_moved.get() && !self.log.is_broken();
         if let Some(cut) = self.link_state().cut.filter(|_| is_here) {
             info!(dir = %self.log.dir().display(), from = %self.log_end(), to = %cut.end, "truncating to the records that the link's source shares");
-            if cut.end <= self.log_start() {
-                // A tiered replica goes on at the tier end, with the producers that the object store has for it.
+            if cut.end <= self.log_start() || cut.end < cut.shared_end {
+                // A tiered replica goes on at the tier end, with the producers that the object store has for it. Those have
+                // no open transactions. A follower must not know of one that its leader would never abort.
                 let start = self.tier().map_or(cut.end, |_| Offset::ZERO);
                 self.state.borrow_mut().leader_committed(Offset::ZERO);
                 self.reset_to(start, LeaderEpoch::UNKNOWN, now).await?;
