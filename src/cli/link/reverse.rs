@@ -347,7 +347,8 @@ impl Run<'_> {
                 (outcome.topics).push(TopicOutcome::of_earlier_run(topic, name, records));
             }
         }
-        self.await_copying()
+        self.await_copying()?;
+        plans::await_tiered_records(&mut self.clusters, &plans)
     }
 
     fn cut(&mut self, mut plans: &[TopicPlan]) -> Result<(), Failure> {

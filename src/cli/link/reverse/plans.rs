@@ -132,3 +132,35 @@ pub(super) fn await_settled(clusters: &mut Clusters, topics: &Replaced) -> Resul
         Ok(ControlFlow::Continue(POLL_INTERVAL))
     })
 }
+
+/// Waits until the mirrors have copied the shared records of their dropped objects again.
+pub(super) fn await_tiered_records(
+    clusters: &mut Clusters,
+    plans: &[TopicPlan],
+) -> Result<(), Failure> {
+    let mut open = Vec::new();
+    for topic in plans {
+        for (index, plan) in (0..).zip(&topic.partitions) {
+            if let Some((_, cut)) = plan.change.tier.zip(plan.change.cut) {
+                let end = cut.shared_end.min(plan.kept_range().start);
+                open.push(((topic.name.as_str(), index, Query::at(Offset::ZERO)), end));
+            }
+        }
+    }
+    let mut noticed = Instant::now();
+    poll_until_done(|| {
+        let asked = Vec::from_iter(open.iter().map(|it| it.0));
+        let mut pages = read_pages(&mut clusters.old, &asked)?.into_iter();
+        open.retain(|(_, end)| pages.next().is_some_and(|it| it.facts.end < *end));
+        let Some(((topic, index, _), end)) = open.first() else {
+            return Ok(ControlFlow::Break(()));
+        };
+        if noticed.elapsed() >= NOTICE_INTERVAL {
+            noticed = Instant::now();
+            print_notice(&format!(
+                "{topic}-{index} at the source copies its records below offset {end} again; `ringmain link status` there shows the progress"
+            ));
+        }
+        Ok(ControlFlow::Continue(POLL_INTERVAL))
+    })
+}
